@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::batches::Batch;
+use crate::gap_marker::GapMarker;
 
 /// How long before `CaughtUp` a marker may have been written. A deposed leader reports an old
 /// high watermark, and Kafka before 3.1 counts a marker's age from before its replication.
@@ -16,6 +17,9 @@ pub struct Checkpoint {
     pub offset: i64,
     /// The source's batch that ends at `offset`, if there is one.
     pub last_batch: Option<Fingerprint>,
+    /// Whether the copy ends with a `GapMarker`, and so perhaps within a batch of the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_in_gap: bool,
     /// The epoch of the source's leader that the copy was last validated against. Later batches
     /// come from that leader too, so its log proves them without their being compared.
     pub leader_epoch: i32,
@@ -68,6 +72,7 @@ impl Checkpoint {
         Self {
             offset,
             last_batch: None,
+            ends_in_gap: false,
             leader_epoch,
             open: BTreeMap::new(),
             has_gap: false,
@@ -80,7 +85,8 @@ impl Checkpoint {
     /// Moves past the next batch of the source.
     pub fn advance(&mut self, batch: &Batch) {
         self.has_begun = true;
-        self.has_gap |= batch.start() > self.offset || batch.lacks_records();
+        self.ends_in_gap = GapMarker::of(batch).is_some();
+        self.has_gap |= self.ends_in_gap || batch.start() > self.offset || batch.lacks_records();
         (self.offset, self.last_batch) = (batch.end(), Some(Fingerprint::of(batch)));
         if !batch.header.is_transactional() || batch.is_empty() {
             return;
@@ -105,6 +111,7 @@ impl Checkpoint {
     pub fn skip_to(&mut self, log_start: i64) {
         if log_start > self.offset {
             (self.offset, self.last_batch) = (log_start, None);
+            self.ends_in_gap = false;
             self.open.clear();
         }
     }

@@ -6,7 +6,7 @@
 //! once each open transaction is known to have records on the source still, or has been aborted in
 //! the gap. That abort hides only records which the source no longer has either. It is not needed
 //! if the copy was up to date less than `delete.retention.ms` ago, which is relied on if the gap
-//! has too few offsets, and for a backup.
+//! has too few offsets. A backup never aborts, because it keeps what the source no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,10 @@ use bytes::Bytes;
 use crate::batches::{Batch, InvalidBatch, Reader, with_header};
 use crate::checkpoint::Checkpoint;
 use crate::client::Route;
+use crate::gap_marker::GapMarker;
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
-use thalweg_wire::batch::{BatchHeader, Marker, patched_head};
+use thalweg_wire::batch::{BatchHeader, bare};
 use thalweg_wire::mirror::{APPEND_BYTES_MAX, APPEND_GAPS_MAX, MirrorAppend};
 
 /// The batches of one append.
@@ -61,8 +62,10 @@ pub fn cut(input: Input<'_>) -> Result<Option<Chunk>, InvalidBatch> {
             }
             Ok(batch) if batch.start() >= floor => batch,
             _ if size > 0 => break,
-            Ok(batch) if batch.is_empty() => {
-                let batch = without_offsets_below(&batch, floor);
+            // Thalweg sends one empty batch for a whole range of compacted offsets. A batch that
+            // begins in a gap has been compacted by an earlier leader.
+            Ok(batch) if batch.is_empty() || tail.ends_in_gap => {
+                let batch = empty_from(&batch, floor);
                 (all, rest) = (batch.bytes.clone(), Bytes::new());
                 batch
             }
@@ -105,12 +108,13 @@ fn overlap(batch: &Batch) -> InvalidBatch {
     }
 }
 
-/// Shortens an empty batch, which Thalweg sends for a whole range of compacted offsets.
-fn without_offsets_below(batch: &Batch, offset: i64) -> Batch {
+/// Returns a batch without records that covers the offsets of `batch` from `offset` on.
+fn empty_from(batch: &Batch, offset: i64) -> Batch {
+    let empty = bare(&batch.bytes).and_then(|it| BatchHeader::parse(&it));
     let header = BatchHeader {
         base_offset: offset,
         last_offset_delta: (batch.end() - 1 - offset) as i32,
-        ..batch.header
+        ..empty.expect("the header is valid")
     };
     let bytes = with_header(header, &[]);
     Batch { header, bytes }
@@ -129,20 +133,13 @@ fn first_record(first: &Batch, mut rest: Bytes) -> i64 {
     end
 }
 
-/// The open transactions that have no records on the source any more.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Vanished {
-    pub producers: Vec<i64>,
-    /// Whether retention rather than compaction may have removed records of one of them.
-    pub is_trimmed: bool,
-}
-
-/// Reads the source from the first open transaction on, until it has seen a record of each.
+/// Returns the producers whose open transactions have no records on the source any more. It reads
+/// from the first open transaction on, until it has seen a record of each.
 pub async fn find_vanished(
     context: Context<'_>,
     source: Route,
     tail: &Checkpoint,
-) -> Result<Vanished, Failure> {
+) -> Result<Vec<i64>, Failure> {
     let mut open: BTreeMap<i64, i64> = tail.open.clone();
     let first = open.values().copied().min().unwrap_or(tail.offset);
     let mut reader = Reader::new(context, source, first..tail.offset);
@@ -155,10 +152,7 @@ pub async fn find_vanished(
             open.remove(&producer);
         }
     }
-    Ok(Vanished {
-        is_trimmed: open.values().any(|first| *first < reader.log_start),
-        producers: open.into_keys().collect(),
-    })
+    Ok(open.into_keys().collect())
 }
 
 /// Returns an append that aborts transactions at the beginning of a chunk's doubtful gap, or `None`
@@ -166,20 +160,16 @@ pub async fn find_vanished(
 pub fn aborts(chunk: &Chunk, tail: &Checkpoint, producers: &[i64], now_ms: i64) -> Option<Chunk> {
     let mut offsets = chunk.doubtful.clone()?;
     let (mut after, mut bytes) = (tail.clone(), Vec::new());
-    for &producer_id in producers {
-        let marker = Marker {
-            producer_id,
-            producer_epoch: 0,
-            commits: false,
-            coordinator_epoch: 0,
+    for (position, &producer_id) in producers.iter().enumerate() {
+        let marker = match position + 1 == producers.len() {
+            true => GapMarker::Last,
+            false => GapMarker::NotLast,
         };
-        let (batch, offset) = (marker.batch(now_ms).ok()?, offsets.next()?);
-        let head = patched_head(&batch.header, offset, -1);
-        bytes.extend_from_slice(&head);
-        bytes.extend_from_slice(&batch.bytes[head.len()..]);
-        after.open.remove(&producer_id);
+        let batch = marker.batch(producer_id, offsets.next()?, now_ms)?;
+        bytes.extend_from_slice(&batch.bytes);
+        after.advance(&batch);
     }
-    (after.offset, after.last_batch, after.has_gap) = (offsets.start, None, true);
+    after.last_batch = None;
     Some(Chunk {
         append: chunk.append,
         bytes: bytes.into(),

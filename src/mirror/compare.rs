@@ -4,20 +4,21 @@
 //! log start, and the records that compaction may remove (see `keys`). What both have must be
 //! equal.
 
+mod passes;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::batches::{Batch, Reader};
 use crate::client::Route;
-use crate::keys::{ExtraValues, KeyShare};
+use crate::gap_marker::GapMarker;
+use crate::keys::{DeletedValues, KeyShare, LastRecords};
 use crate::network::Side;
-use crate::partitions::{Bound, offset_of};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
 use thalweg_wire::batch::Record;
 
-/// The most passes over a partition with many keys, which covers about 30 million of them.
-const PASSES_MAX: u32 = 32;
+pub use passes::{Scope, compare_all};
 
 /// One partition on both sides.
 #[derive(Clone, Debug)]
@@ -32,6 +33,8 @@ pub enum Difference {
     Records(i64),
     /// Only this side has a record at the offset, and compaction does not explain that.
     OnlyOn(Side, i64),
+    /// The value at this offset is live on the target, and has a tombstone on the source.
+    Deleted(i64),
 }
 
 /// What was compared, and the first difference.
@@ -60,14 +63,19 @@ pub struct Outcome {
 #[derive(Debug)]
 pub struct Comparison {
     is_compacted: bool,
-    /// The extra values of the source and of the target, if keys are checked.
-    extra: Option<[ExtraValues; 2]>,
+    /// The values that only the source has, and only the target, if keys are checked.
+    extra: Option<[LastRecords; 2]>,
+    /// The source's tombstones, if keys are checked.
+    tombstones: Option<LastRecords>,
+    /// Whether the target lacks one of those, or may have it in a transaction that it has aborted.
+    may_lack_tombstone: bool,
     /// The end of the last batch of either side.
     end: i64,
     pub outcome: Outcome,
 }
 
 /// The batches that both sides have at one offset, and their log start offsets.
+#[derive(Clone)]
 pub struct Step {
     pub batches: [Option<Batch>; 2],
     pub log_starts: [i64; 2],
@@ -132,7 +140,9 @@ impl Comparison {
     pub fn new(is_compacted: bool, keys: Option<KeyShare>) -> Self {
         Self {
             is_compacted,
-            extra: keys.map(|share| SIDES.map(|_| ExtraValues::new(share))),
+            extra: keys.map(|share| SIDES.map(|_| LastRecords::new(share))),
+            tombstones: keys.map(LastRecords::new),
+            may_lack_tombstone: false,
             end: 0,
             outcome: Outcome::default(),
         }
@@ -145,6 +155,28 @@ impl Comparison {
     }
 
     pub fn on_step(&mut self, step: &Step) {
+        let is_shared = matches!(&step.batches, [Some(old), Some(new)] if old.equals(new));
+        let is_gap_marker = |it: &mut Batch| !is_shared && GapMarker::of(it).is_some();
+        let mut copied = step.clone();
+        let [_, on_target] = copied
+            .batches
+            .each_mut()
+            .map(|it| it.take_if(is_gap_marker));
+        self.compare_batches(&copied);
+        self.outcome.ends_unmatched |= on_target.is_some();
+        self.may_lack_tombstone |= on_target.is_some();
+        for (extra, batch) in self.extra.iter_mut().flatten().zip(&step.batches) {
+            batch.iter().for_each(|batch| extra.on_batch(batch));
+        }
+        if let (Some(tombstones), Some(batch)) = (&mut self.tombstones, &step.batches[0]) {
+            for record in batch.records().into_iter().flatten() {
+                tombstones.on_record(batch, &record, record.value.is_none());
+            }
+            tombstones.on_batch(batch);
+        }
+    }
+
+    fn compare_batches(&mut self, step: &Step) {
         if let Some(batch) = step.batches.iter().flatten().next() {
             // Compaction never moves the bounds of a batch.
             if batch.start() < std::mem::replace(&mut self.end, batch.end()) {
@@ -187,9 +219,6 @@ impl Comparison {
         for (offset, records) in by_offset {
             self.on_records(step, offset, &records);
         }
-        for (extra, batch) in self.extra.iter_mut().flatten().zip(&step.batches) {
-            batch.iter().for_each(|batch| extra.on_batch(batch));
-        }
     }
 
     fn on_records(&mut self, step: &Step, offset: i64, records: &[Option<Record>; 2]) {
@@ -205,7 +234,8 @@ impl Comparison {
                 if offset < step.log_starts[1 - side] {
                     self.note_deleted(side, 1, record.timestamp);
                 } else if self.is_compacted {
-                    is_extra = true;
+                    is_extra = record.value.is_some();
+                    self.may_lack_tombstone |= !is_extra && SIDES[side] == Side::Source;
                     self.outcome.compacted += 1;
                     match SIDES[side] {
                         Side::Source => _ = self.outcome.compacted_on_target.get_or_insert(offset),
@@ -246,8 +276,21 @@ impl Comparison {
         })
     }
 
+    /// Returns a search that needs the target's log once more, unless that has all tombstones.
+    pub fn deleted_values(&self) -> Option<DeletedValues<'_>> {
+        let tombstones = self.tombstones.as_ref().filter(|it| !it.is_empty());
+        tombstones
+            .filter(|_| self.may_lack_tombstone)
+            .map(DeletedValues::new)
+    }
+
     fn has_overflowed(&self) -> bool {
-        self.extra.iter().flatten().any(|it| it.has_overflowed)
+        let tombstones = self.tombstones.iter().filter(|_| self.may_lack_tombstone);
+        self.extra
+            .iter()
+            .flatten()
+            .chain(tombstones)
+            .any(|it| it.has_overflowed)
     }
 
     pub async fn read(&mut self, readers: &mut Readers<'_>) -> Result<(), Failure> {
@@ -260,111 +303,15 @@ impl Comparison {
     }
 }
 
-/// What to compare in a whole partition.
-#[derive(Clone, Copy, Debug)]
-pub struct Scope {
-    /// An offset that both sides have reached.
-    pub end: i64,
-    pub is_compacted: bool,
-    /// Whether the source's later records are copied too, so that they may explain a value.
-    pub is_growing: bool,
-    pub rate: Option<u64>,
-    /// The age below which compaction must explain a record that the target lacks, even below its
-    /// log start. Retention moves that past the offsets which compaction has emptied.
-    pub retained_ms: Option<i64>,
-}
-
-/// Compares all records of a partition, in several passes if it has many keys.
-pub async fn compare_all(
-    context: Context<'_>,
-    pair: &Pair,
-    scope: Scope,
-) -> Result<Outcome, Failure> {
-    let mut share = KeyShare::ALL;
-    loop {
-        let outcome = compare_keys(context, pair, scope, share).await?;
-        share = match outcome.is_incomplete {
-            _ if outcome.difference.is_some() => return Ok(outcome),
-            true if share.count < PASSES_MAX => KeyShare {
-                index: 0,
-                count: share.count * 2,
-            },
-            false if share.index + 1 < share.count => KeyShare {
-                index: share.index + 1,
-                ..share
-            },
-            _ => return Ok(outcome),
-        };
-    }
-}
-
-async fn compare_keys(
-    context: Context<'_>,
-    pair: &Pair,
-    scope: Scope,
-    share: KeyShare,
-) -> Result<Outcome, Failure> {
-    let mut comparison = Comparison::new(scope.is_compacted, scope.is_compacted.then_some(share));
-    let mut readers = Readers::new(context, pair, 0..scope.end, scope.rate);
-    readers.retained_ms = scope.retained_ms;
-    comparison.read(&mut readers).await?;
-    let is_explained = comparison.unexplained(scope.end).iter().all(Vec::is_empty);
-    if !is_explained && scope.is_growing {
-        // A side may have compacted with records that were written during the comparison.
-        let end = offset_of(&context, &pair.source, Bound::HighWatermark).await?;
-        readers
-            .sides
-            .iter_mut()
-            .for_each(|it| it.end = it.end.max(end));
-        comparison.read(&mut readers).await?;
-    }
-    comparison.outcome.is_incomplete = comparison.has_overflowed();
-    if comparison.outcome.difference.is_some() || comparison.outcome.is_incomplete {
-        return Ok(comparison.outcome);
-    }
-    let routes = [&pair.source, &pair.target];
-    for (side, offsets) in comparison.unexplained(scope.end).iter().enumerate() {
-        // The other side's log start explains a value too, if it has moved past it meanwhile.
-        let start = match offsets.is_empty() {
-            true => continue,
-            false if SIDES[side] == Side::Source && scope.retained_ms.is_some() => 0,
-            false => offset_of(&context, routes[1 - side], Bound::LogStart).await?,
-        };
-        let offsets = &offsets[offsets.partition_point(|it| *it < start)..];
-        if let Some(offset) = first_present(context, routes[side], offsets).await? {
-            comparison.differ(Difference::OnlyOn(SIDES[side], offset));
-        }
-    }
-    Ok(comparison.outcome)
-}
-
-/// Returns the first of `offsets` that still has a record. A side may have removed a value and its
-/// tombstone since the value was read.
-async fn first_present(
-    context: Context<'_>,
-    route: &Route,
-    offsets: &[i64],
-) -> Result<Option<i64>, Failure> {
-    let (Some(first), Some(last)) = (offsets.first(), offsets.last()) else {
-        return Ok(None);
-    };
-    let mut reader = Reader::new(context, route.clone(), *first..last + 1);
-    while let Some(batch) = reader.next().await? {
-        let mut present = batch.records().into_iter().flatten().map(|it| it.offset);
-        let is_wanted = |it: &i64| *it >= reader.log_start && offsets.binary_search(it).is_ok();
-        if let Some(offset) = present.find(is_wanted) {
-            return Ok(Some(offset));
-        }
-    }
-    Ok(None)
-}
-
 impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Records(offset) => write!(f, "the records at offset {offset} differ"),
             Self::OnlyOn(side, offset) => {
                 write!(f, "only {side} has the record at offset {offset}")
+            }
+            Self::Deleted(offset) => {
+                write!(f, "only the source has deleted the key at offset {offset}")
             }
         }
     }

@@ -1,8 +1,11 @@
-//! Checks that compaction explains the values which only one side has.
+//! Checks that compaction explains the records which only one side has.
 //!
 //! Compaction removes a value only if its transaction was aborted, or if a later committed record
 //! has the same key. A side keeps that marker or record for as long as it keeps the value. If it
 //! has neither, a deleted key has come back on this side, or the other has lost the key.
+//!
+//! Compaction removes a tombstone only after the values before it. If the target has such a value
+//! but not the source's tombstone, it was copied from a replica that had already removed that.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::batches::Batch;
 use thalweg_wire::batch::{Marker, Record};
 
-/// The most keys that one pass tracks for each side, about 60 MiB.
+/// The most keys in one `LastRecords`, about 60 MiB.
 const KEYS_MAX: usize = 1_000_000;
 
 type KeyHash = u128;
@@ -27,14 +30,14 @@ impl KeyShare {
     pub const ALL: Self = Self { index: 0, count: 1 };
 }
 
-/// The values that one side has and the other lacks, and that nothing has superseded yet.
+/// Follows one log, and keeps those of the selected records that are the last of their keys.
 #[derive(Debug)]
-pub struct ExtraValues {
+pub struct LastRecords {
     share: KeyShare,
-    /// The offset of the value, by its key.
+    /// The offset of the committed record, by its key.
     by_key: BTreeMap<KeyHash, i64>,
     /// The last record of each key in transactions without a marker, by producer id and key: its
-    /// offset, and whether it is an extra value.
+    /// offset, and whether it is selected.
     undecided: BTreeMap<(i64, KeyHash), (i64, bool)>,
     /// The offset of the last committed record of each key, while an earlier one is undecided.
     committed: BTreeMap<KeyHash, i64>,
@@ -42,7 +45,7 @@ pub struct ExtraValues {
     pub has_overflowed: bool,
 }
 
-impl ExtraValues {
+impl LastRecords {
     pub fn new(share: KeyShare) -> Self {
         Self {
             share,
@@ -53,25 +56,22 @@ impl ExtraValues {
         }
     }
 
-    /// Returns whether records that both sides have can be skipped.
+    /// Returns whether records that are not selected can be skipped.
     pub fn is_empty(&self) -> bool {
         self.has_overflowed || (self.by_key.is_empty() && self.undecided.is_empty())
     }
 
-    /// Processes the side's next record. `is_extra` is true if the other side lacks it.
-    pub fn on_record(&mut self, batch: &Batch, record: &Record, is_extra: bool) {
+    /// Processes the side's next record.
+    pub fn on_record(&mut self, batch: &Batch, record: &Record, is_selected: bool) {
         let key = record.key.as_ref().filter(|_| !batch.header.is_control());
-        let Some(key) = key.filter(|_| is_extra || !self.is_empty()) else {
+        let Some(key) = key.filter(|_| is_selected || !self.is_empty()) else {
             return;
         };
-        let digest = Sha256::digest(key);
-        let key = digest[..16]
-            .iter()
-            .fold(0, |sum, it| sum << 8 | KeyHash::from(*it));
+        let key = hash(key);
         if self.has_overflowed || key as u32 % self.share.count != self.share.index {
             return;
         }
-        let entry = (record.offset, is_extra && record.value.is_some());
+        let entry = (record.offset, is_selected);
         if batch.header.is_transactional() {
             self.undecided
                 .insert((batch.header.producer_id, key), entry);
@@ -102,7 +102,7 @@ impl ExtraValues {
         }
     }
 
-    fn commit(&mut self, key: KeyHash, (offset, is_extra): (i64, bool)) {
+    fn commit(&mut self, key: KeyHash, (offset, is_selected): (i64, bool)) {
         let newest = self.committed.get(&key).max(self.by_key.get(&key));
         if newest.is_some_and(|it| *it > offset) {
             return;
@@ -110,18 +110,58 @@ impl ExtraValues {
         if !self.undecided.is_empty() {
             self.committed.insert(key, offset);
         }
-        match is_extra {
+        match is_selected {
             true => self.by_key.insert(key, offset),
             false => self.by_key.remove(&key),
         };
     }
 
-    /// Returns the offsets of the unexplained values below `end`, in order.
+    /// Returns the offsets of the records below `end` in order, also of undecided ones.
     pub fn offsets_below(&self, end: i64) -> Vec<i64> {
-        let undecided = self.undecided.values().filter(|(_, is_extra)| *is_extra);
+        let undecided = self
+            .undecided
+            .values()
+            .filter(|(_, is_selected)| *is_selected);
         let offsets = self.by_key.values().chain(undecided.map(|it| &it.0));
         let mut offsets = Vec::from_iter(offsets.copied().filter(|it| *it < end));
         offsets.sort_unstable();
         offsets
     }
+}
+
+/// Follows the target's log, and finds the live values of keys that the source has deleted.
+pub struct DeletedValues<'a> {
+    tombstones: &'a LastRecords,
+    pub values: LastRecords,
+}
+
+impl<'a> DeletedValues<'a> {
+    pub fn new(tombstones: &'a LastRecords) -> Self {
+        let values = LastRecords::new(tombstones.share);
+        Self { tombstones, values }
+    }
+
+    pub fn on_batch(&mut self, batch: &Batch) {
+        for record in batch.records().into_iter().flatten() {
+            let key = record.key.as_ref().filter(|_| record.value.is_some());
+            let tombstone = key.and_then(|it| self.tombstones.by_key.get(&hash(it)));
+            let is_deleted = tombstone.is_some_and(|it| *it > record.offset);
+            self.values.on_record(batch, &record, is_deleted);
+        }
+        self.values.on_batch(batch);
+    }
+
+    /// Returns the offsets of the committed values, in order.
+    pub fn offsets(&self) -> Vec<i64> {
+        let mut offsets = Vec::from_iter(self.values.by_key.values().copied());
+        offsets.sort_unstable();
+        offsets
+    }
+}
+
+fn hash(key: &[u8]) -> KeyHash {
+    let digest = Sha256::digest(key);
+    digest[..16]
+        .iter()
+        .fold(0, |sum, it| sum << 8 | KeyHash::from(*it))
 }

@@ -30,6 +30,7 @@ mod checkpoint;
 mod chunk;
 mod compare;
 mod copier;
+mod gap_marker;
 mod keys;
 mod validate;
 
@@ -80,5 +81,7 @@ pub enum Notice {
     Progress(Snapshot),
 }
 
+#[cfg(test)]
+mod compaction_tests;
 #[cfg(test)]
 mod test_batches;

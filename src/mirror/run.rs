@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::checkpoint::Checkpoint;
-use crate::chunk::{Vanished, find_vanished};
+use crate::chunk::find_vanished;
 use crate::client::{Client, Route, Topology};
 use crate::compare::{Outcome, compare_all};
 use crate::copier::{
@@ -43,7 +43,7 @@ enum Event<'a> {
     Appended(Appender, Results<Appended>),
     Fetched(i32, Result<Results<Fetched>, Failure>),
     Validated(Vec<PartitionKey>, Vec<Subject>, Results<Validated>),
-    DoubtResolved(PartitionKey, Checkpoint, Result<Vanished, Failure>),
+    DoubtResolved(PartitionKey, Checkpoint, Result<Vec<i64>, Failure>),
     GapChecked(GapCheck, Result<Outcome, Failure>),
     Saved(Client<'a>, Save, Result<(), Failure>),
     Routed(Box<[Client<'a>; 2]>, Result<[Topology; 2], Failure>),

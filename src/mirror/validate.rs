@@ -10,6 +10,7 @@ use crate::batches::Batch;
 use crate::checkpoint::{Checkpoint, Fingerprint};
 use crate::client::Client;
 use crate::compare::{Comparison, Pair, Readers};
+use crate::gap_marker::{GapMarker, marker_missed};
 use crate::network::{Channel, Side};
 use crate::partitions::{
     Bound, EpochEnd, FetchLimits, Fetched, Results, check_mirroring, epoch_ends, fetch, for_each,
@@ -309,12 +310,14 @@ async fn compare_tail(
     let mut checkpoint = subject.base(&survey);
     let mut comparison = Comparison::for_truncation();
     let mut readers = Readers::new(context, pair, from..end, None);
-    let mut has_other_epoch = false;
+    let (mut has_other_epoch, mut lacks_marker) = (false, false);
     while let Some(step) = readers.next().await? {
         comparison.on_step(&step);
         let [source, Some(target)] = &step.batches else {
             continue;
         };
+        lacks_marker = GapMarker::of(target) == Some(GapMarker::NotLast)
+            && source.as_ref().and_then(GapMarker::of).is_none();
         let found = source.as_ref().map(Fingerprint::of);
         if target.end() <= checkpoint.offset {
             let epochs = found.zip(checkpoint.last_batch);
@@ -339,6 +342,7 @@ async fn compare_tail(
         Some(difference) => {
             format!("the source was truncated or created again: in partition {index}, {difference}")
         }
+        None if lacks_marker => marker_missed(index, end),
         None if has_other_epoch => truncated(subject, from, &survey),
         None if subject.checkpoint.is_none() && outcome.deleted_on_source > 0 => format!(
             "partition {index} has no checkpoint, and the target has records that the source lacks"

@@ -1,6 +1,7 @@
 use super::*;
 use crate::test_batches::{batch, compacted, joined, marker};
 use thalweg_base::random::Random;
+use thalweg_wire::batch::Marker;
 
 fn cut_at(tail: &Checkpoint, bytes: Bytes, log_start: i64) -> Result<Option<Chunk>, InvalidBatch> {
     cut(Input {

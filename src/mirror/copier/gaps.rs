@@ -3,9 +3,10 @@
 
 use super::{Copier, PartitionKey, Phase};
 use crate::checkpoint::Checkpoint;
-use crate::chunk::{self, Vanished};
+use crate::chunk;
 use crate::client::Route;
 use crate::compare::{Outcome, Pair, Scope};
+use crate::gap_marker::marker_missed;
 use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
 
@@ -34,7 +35,7 @@ impl Copier {
     pub fn on_doubt_resolved(
         &mut self,
         (key, examined): (PartitionKey, &Checkpoint),
-        result: Result<Vanished, Failure>,
+        result: Result<Vec<i64>, Failure>,
         (now, now_ms): (Ticks, i64),
     ) {
         let Some(partition) = self.live(key) else {
@@ -54,23 +55,13 @@ impl Copier {
         };
         let copy = &self.topics[&key.topic].copy;
         let has_markers = examined.has_missed_no_marker(copy.delete_retention_ms, now_ms);
+        let aborts = chunk::aborts(&queued.chunk, examined, &vanished, now_ms);
         // An abort in a backup may hide committed records that only the backup still has.
-        let may_abort = !(copy.binding.keep && (has_markers || vanished.is_trimmed));
-        let aborts = chunk::aborts(&queued.chunk, examined, &vanished.producers, now_ms);
-        let reason = format!(
-            "in partition {}, the source has compacted the offsets from {} on before they were \
-             copied, and may have removed the marker of an open transaction",
-            key.index, examined.offset
-        );
-        match aborts.filter(|_| may_abort) {
-            _ if vanished.producers.is_empty() => {}
-            Some(aborts) => {
-                let loss = format!("{}: {reason}; the backup has it as aborted", copy.name);
-                self.messages.extend(copy.binding.keep.then_some(loss));
-                queued.chunk = aborts;
-            }
+        match aborts.filter(|_| !copy.binding.keep) {
+            _ if vanished.is_empty() => {}
+            Some(aborts) => queued.chunk = aborts,
             None if has_markers => {}
-            None => return self.stop(key.topic, reason, true),
+            None => return self.stop(key.topic, marker_missed(key.index, examined.offset), true),
         }
         queued.chunk.doubtful = None;
         self.enqueue(key, queued);

@@ -72,7 +72,8 @@ impl World {
         }
     }
 
-    /// Returns whether a key is live in a copy although a later tombstone is on neither side.
+    /// Returns whether a key is live in a copy although it has a later tombstone, which the copy
+    /// has passed or the source has removed.
     fn has_missed_tombstone(&self, name: &str, [source, target]: &[Log; 2]) -> bool {
         let (ledger, live) = (&self.ledger, target.live_keys());
         let topic = ledger.current(name);
@@ -80,7 +81,8 @@ impl World {
         tombstones.any(|record| {
             let is_missed = |at: &i64| {
                 let offset = record.acknowledged.map(|it| it.0);
-                offset.is_none_or(|it| it > *at && !source.committed.contains_key(&it))
+                let is_gone = |it| it < target.stable_end || !source.committed.contains_key(&it);
+                offset.is_none_or(|it| it > *at && is_gone(it))
             };
             Some(record.topic) == topic
                 && ledger.transaction_of(record) != Transaction::NotCommitted

@@ -137,7 +137,7 @@ fn a_compaction_that_was_turned_on_and_off_during_a_pause_is_no_truncation() {
 }
 
 #[test]
-fn raising_the_retention_of_markers_does_not_make_a_backup_expose_an_aborted_record() {
+fn a_backup_that_may_have_missed_a_marker_stops_also_if_the_retention_is_raised_later() {
     script(async |it| {
         it.create_compacted().await;
         let mut producer = it.begin_transaction(OLD, KEYS).await;
@@ -151,10 +151,11 @@ fn raising_the_retention_of_markers_does_not_make_a_backup_expose_an_aborted_rec
         it.admin(OLD)
             .set_config(KEYS, ("delete.retention.ms", "86400000"))
             .await;
-        it.copy().await;
+        check_fails(it.try_copy(&backup).await, FAILED, "not copied: keys");
 
-        assert!(!it.log(NEW, KEYS).await.committed.contains_key(&0));
-        check_has(&it.messages(), "the backup has it as aborted");
+        let log = it.log(NEW, KEYS).await;
+        assert_eq!((log.stable_end, log.end), (0, 1));
+        check_has(&it.messages(), "may have removed the marker");
     });
 }
 

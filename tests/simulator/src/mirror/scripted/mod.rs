@@ -1,11 +1,13 @@
 //! Scripted scenarios of the mirror, one per test, and their shared helpers.
 //!
-//! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `settings`
-//! configs, ACLs and quotas, `groups` `move-group`, `promotion` both kinds of `promote`, `way_back`
-//! `reverse` and `run --back`, and `limits` rates, sizes and timeouts.
+//! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `gaps` replicas
+//! that have compacted differently, `settings` configs, ACLs and quotas, `groups` `move-group`,
+//! `promotion` both kinds of `promote`, `way_back` `reverse` and `run --back`, and `limits` rates,
+//! sizes and timeouts.
 
 mod cleanup;
 mod copy;
+mod gaps;
 mod groups;
 mod limits;
 mod promotion;
