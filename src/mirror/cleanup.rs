@@ -1,12 +1,11 @@
 //! Finds out whether retention and compaction explain the records that only one side has.
 
-use crate::batches::{Batch, Reader};
+use crate::batches::Reader;
 use crate::checkpoint::Checkpoint;
-use crate::client::Route;
 use crate::compare::{Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::Situation;
-use crate::partitions::partition_size;
+use crate::partitions::{Bound, offset_of, partition_size};
 use crate::tasks::Context;
 use crate::validate::{Subject, Survey};
 use thalweg_base::failure::Failure;
@@ -22,19 +21,6 @@ pub enum Cleanup {
     Different(String),
 }
 
-/// Returns the batch that a range ends with, or else any of its batches.
-async fn last_or_any_batch(
-    context: Context<'_>,
-    route: &Route,
-    offsets: std::ops::Range<i64>,
-) -> Result<Option<Batch>, Failure> {
-    let last = offsets.end - 1..offsets.end;
-    match Reader::new(context, route.clone(), last).next().await? {
-        Some(batch) => Ok(Some(batch)),
-        None => Reader::new(context, route.clone(), offsets).next().await,
-    }
-}
-
 /// Examines the records below the target's log start that the source still has.
 pub async fn check_log_start(
     context: Context<'_>,
@@ -43,26 +29,23 @@ pub async fn check_log_start(
     configs: &Described,
 ) -> Result<Cleanup, Failure> {
     let (first, end) = (survey.source.start, survey.target.start);
-    if first >= end {
+    if first >= end
+        || Reader::new(context, source.clone(), first..end)
+            .next()
+            .await?
+            .is_none()
+    {
         return Ok(Cleanup::Equal);
     }
-    let Some(batch) = last_or_any_batch(context, source, first..end).await? else {
-        return Ok(Cleanup::Equal);
-    };
-    let age_ms = context
-        .net
-        .wall_ms()
-        .saturating_sub(batch.header.max_timestamp);
-    let is_expired = configs
-        .retention("retention.ms")
-        .is_some_and(|it| age_ms >= it);
-    if is_expired {
-        return Ok(Cleanup::Expired);
+    if let Some(retention_ms) = configs.retention("retention.ms") {
+        let retained = Bound::Timestamp(context.net.wall_ms() - retention_ms + 1);
+        if offset_of(&context, source, retained).await? >= end {
+            return Ok(Cleanup::Expired);
+        }
     }
-    // Retention leaves at least the limit, but compaction may have reduced the size since.
-    let divisor = if configs.is_compacted() { 2 } else { 1 };
+    // Retention leaves at least the limit.
     if let Some(limit) = configs.retention("retention.bytes")
-        && partition_size(&context, target).await? >= limit / divisor
+        && partition_size(&context, target).await? >= limit
     {
         return Ok(Cleanup::Expired);
     }
@@ -77,6 +60,7 @@ pub async fn check_log_start(
         match compare_all(context, pair, scope).await? {
             outcome if outcome.difference.is_some() => {}
             outcome if outcome.is_incomplete => return Ok(Cleanup::Unknown),
+            outcome if outcome.deleted_on_target > 0 => return Ok(Cleanup::Expired),
             _ => return Ok(Cleanup::Equal),
         }
     }
@@ -112,22 +96,18 @@ pub async fn check_compaction(
         retained_ms: None,
     };
     let outcome = compare_all(context, &subject.pair, scope).await?;
-    Ok(
-        match (
-            outcome.compacted_on_target.filter(|_| needs_all),
-            outcome.difference,
-        ) {
-            (Some(offset), _) => Cleanup::Different(format!(
-                "{target} lacks offset {offset}, which it has compacted before the source's \
+    let lacking = outcome.compacted_on_target.filter(|_| needs_all);
+    Ok(match (lacking, outcome.difference) {
+        (Some(offset), _) => Cleanup::Different(format!(
+            "{target} lacks offset {offset}, which it has compacted before the source's \
              cleanup.policy changed"
-            )),
-            (None, Some(difference)) => Cleanup::Different(format!(
-                "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
+        )),
+        (None, Some(difference)) => Cleanup::Different(format!(
+            "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
              copied",
-                target.topic, target.index
-            )),
-            (None, None) if outcome.is_incomplete => Cleanup::Unknown,
-            (None, None) => Cleanup::Equal,
-        },
-    )
+            target.topic, target.index
+        )),
+        (None, None) if outcome.is_incomplete => Cleanup::Unknown,
+        (None, None) => Cleanup::Equal,
+    })
 }

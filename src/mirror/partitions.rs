@@ -36,6 +36,8 @@ pub enum Bound {
     LogStart,
     HighWatermark,
     LastStable,
+    /// The first record with this timestamp or a later one, or `i64::MAX` if there is none.
+    Timestamp(i64),
 }
 
 /// Where a leader epoch ends in the leader's log (KIP-320).
@@ -129,7 +131,11 @@ pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound)
             ListOffsetsPartition::default()
                 .with_partition_index(route.index)
                 .with_current_leader_epoch(route.leader_epoch)
-                .with_timestamp(if bound == Bound::LogStart { -2 } else { -1 })
+                .with_timestamp(match bound {
+                    Bound::LogStart => -2,
+                    Bound::HighWatermark | Bound::LastStable => -1,
+                    Bound::Timestamp(time_ms) => time_ms.max(0),
+                })
         };
         let topics = by_topic(items).map(|(route, items)| {
             ListOffsetsTopic::default()
@@ -157,6 +163,7 @@ pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound)
             )?;
             Some(found.offset)
                 .filter(|it| *it >= 0)
+                .or(matches!(bound, Bound::Timestamp(_)).then_some(i64::MAX))
                 .ok_or_else(|| omitted(route))
         });
         Ok(results.collect())

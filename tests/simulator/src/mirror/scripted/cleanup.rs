@@ -2,7 +2,10 @@
 
 use super::super::world::FAILBACK;
 use super::*;
+use crate::broker::produce_of;
+use crate::clients::copied::outcome;
 use thalweg_base::failure::FAILED;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
 impl Script {
     /// Copies a record of each of `count` open transactions. While no mirror runs, they commit, and
@@ -71,24 +74,29 @@ fn a_backup_that_continues_after_reverse_keeps_its_earlier_records() {
 
 #[test]
 fn a_size_limit_explains_deleted_records_only_if_the_copy_has_reached_it() {
-    script(async |it| {
-        it.copy_orders().await;
-        it.admin(NEW).delete_records(ORDERS, 0, 2).await;
-        let promote_with = async |limit| {
+    for policy in ["delete", "compact,delete"] {
+        script(async |it| {
             it.admin(OLD)
-                .set_config(ORDERS, ("retention.bytes", limit))
+                .set_config(ORDERS, ("cleanup.policy", policy))
                 .await;
-            it.promote(ORDERS).await
-        };
+            it.copy_orders().await;
+            it.admin(NEW).delete_records(ORDERS, 0, 2).await;
+            let promote_with = async |limit| {
+                it.admin(OLD)
+                    .set_config(ORDERS, ("retention.bytes", limit))
+                    .await;
+                it.promote(ORDERS).await
+            };
 
-        check_fails(
-            promote_with("300").await,
-            FAILED,
-            "which the source still retains",
-        );
-        let promoted = promote_with("100").await.expect("the limit is reached");
-        check_has(&promoted[0].notes, "expired records");
-    });
+            check_fails(
+                promote_with("300").await,
+                FAILED,
+                "which the source still retains",
+            );
+            let promoted = promote_with("100").await.expect("the limit is reached");
+            check_has(&promoted[0].notes, "expired records");
+        });
+    }
 }
 
 #[test]
@@ -177,4 +185,29 @@ fn a_log_start_of_a_compacted_copy_may_pass_only_superseded_records() {
             assert_eq!(it.promote(KEYS).await.is_ok(), is_equal);
         });
     }
+}
+
+#[test]
+fn an_expired_batch_does_not_explain_the_deletion_of_a_newer_one_before_it() {
+    script(async |it| {
+        it.write(OLD, ORDERS, 1).await;
+        let expired = NewRecord {
+            timestamp: 1,
+            key: None,
+            value: None,
+            headers: &[],
+        };
+        let request = produce_of(ORDERS, 0, -1, BatchBuilder::new().record(expired).build());
+        let response = it.client(OLD).call_leader((ORDERS, 0), &request, 9).await;
+        assert_eq!(response.as_ref().map(outcome), Some((0, 1)));
+        it.copy_orders().await;
+
+        it.admin(NEW).delete_records(ORDERS, 0, 3).await;
+
+        check_fails(
+            it.promote(ORDERS).await,
+            FAILED,
+            "has deleted offsets 0 to 1",
+        );
+    });
 }
