@@ -139,14 +139,7 @@ impl Client {
     /// Returns the version that `call` would use for a request of type `R`.
     pub fn version_for<R: Request>(&self) -> Result<i16, Failure> {
         let version = self.connection().negotiate::<R>(NEWEST);
-        version.map_err(|error| {
-            connection_failure(
-                &self.address,
-                self.connection.as_ref(),
-                &self.connector,
-                error,
-            )
-        })
+        version.map_err(|error| self.failure_of(error))
     }
 
     /// Sends a request that has no response: Produce with acks=0.
@@ -162,20 +155,18 @@ impl Client {
         self.connection.as_mut().expect("it is not dropped")
     }
 
+    fn failure_of(&self, error: ClientError) -> Failure {
+        let connection = self.connection.as_ref();
+        connection_failure(&self.address, connection, &self.connector, error)
+    }
+
     /// Runs `action` on the connection, and converts its error.
     pub(crate) fn with_connection<T>(
         &mut self,
         action: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         let result = action(self.connection.as_mut().expect("it is not dropped"));
-        result.map_err(|error| {
-            connection_failure(
-                &self.address,
-                self.connection.as_ref(),
-                &self.connector,
-                error,
-            )
-        })
+        result.map_err(|error| self.failure_of(error))
     }
 }
 
