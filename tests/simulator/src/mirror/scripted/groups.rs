@@ -3,6 +3,7 @@
 use super::super::consumers::{Member, committed_offsets};
 use super::super::operator::TIMING;
 use super::*;
+use crate::broker::configs::{SET, describe_of, edit_of};
 use crate::broker::share_lag::offsets_request;
 use crate::broker::{name, text};
 use thalweg_base::failure::{FAILED, TRY_AGAIN};
@@ -105,6 +106,28 @@ fn the_start_offsets_of_a_share_group_follow_and_move() {
             .expect("it moves");
 
         assert_eq!(it.start_offset_on_target().await, Some(2));
+    });
+}
+
+#[test]
+fn a_share_group_gets_its_configs_before_it_has_a_start_offset() {
+    const GROUP_RESOURCE: i8 = 32;
+    const KEY: &str = "share.auto.offset.reset";
+    script(async |it| {
+        let edit = edit_of(GROUP_RESOURCE, GROUP, &[(KEY, SET, Some("earliest"))]);
+        it.client(OLD).call(None, &edit, 1).await;
+        it.set_start_offset(0).await;
+        it.create_orders_again().await;
+
+        it.copy().await;
+
+        let request = describe_of(GROUP_RESOURCE, GROUP, Some(&[KEY]));
+        let response = it
+            .client(NEW)
+            .call(None, &request, 4)
+            .await
+            .expect("it is read");
+        assert_eq!(response.results[0].configs[0].value, Some(text("earliest")));
     });
 }
 
