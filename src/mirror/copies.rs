@@ -106,6 +106,18 @@ impl Situation {
         topics.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Counts the source's topics that have a copy which is not promoted.
+    pub fn unpromoted_count(&self) -> usize {
+        let (source, target) = (&self.source.topology.topics, &self.target.topology.topics);
+        let names = self
+            .names_or_all(&[])
+            .into_iter()
+            .filter(|it| source.contains_key(it));
+        names
+            .filter(|it| !self.state.promotions.contains_key(&target[it].id))
+            .count()
+    }
+
     /// Returns the source's topics that have no copy.
     pub fn uncopied(&self) -> Vec<Arc<str>> {
         let names = self.source.topology.topics.keys();

@@ -86,6 +86,7 @@ async fn attempt(clusters: &mut Clusters<'_>, topics: &[String]) -> Result<Vec<A
     }
     if !pending.is_empty() {
         changes.extend(follow_groups(&context, &situation).await?);
+        changes.extend(follow_grants(&situation, &reversed, context.net.wall_ms()));
     }
     state::write(&mut clusters.source, &changes).await?;
     set_state(&mut clusters.source, &names, MirrorState::Mirroring).await?;
@@ -108,6 +109,23 @@ async fn follow_groups(
         ]
     });
     listing.failure.map_or(Ok(changes.collect()), Err)
+}
+
+/// Returns the state with which the originals of copied ACLs and quotas follow the promoted side.
+/// If they counted as the source's own, a revoked one would return at the next switch.
+fn follow_grants(situation: &Situation, topics: &[Arc<str>], now_ms: i64) -> Vec<Change> {
+    let [old, new] = [&situation.source, &situation.target].map(|it| &it.topology.cluster_id);
+    let are_all_promoted = situation.unpromoted_count() == 0;
+    let copied = situation.state.grants.keys().filter(|it| it.0 == *old);
+    let followed = copied
+        .map(|it| &it.1)
+        .filter(|grant| match grant.is_shared() {
+            true => are_all_promoted,
+            false => grant.is_copied(|name| topics.iter().any(|it| **it == *name)),
+        });
+    followed
+        .map(|it| Change::set(Key::Grant(new.clone(), it.clone()), &now_ms))
+        .collect()
 }
 
 /// Returns the state with which the source's topic becomes a copy of the promoted one.

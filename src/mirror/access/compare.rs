@@ -2,42 +2,50 @@
 
 use std::sync::Arc;
 
-use super::{Kind, Resources, created_for, describe, no_authorizer, plan, remove_fences};
+use super::{Grant, Kind, Resources, created_for, describe, no_authorizer, plan, remove_fences};
 use crate::Verdict;
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::tasks::some_of;
 use thalweg_access::acl::ResourceType;
 use thalweg_base::failure::Failure;
 
-/// Fails if ACLs are mirrored, and a change to those of these topics has yet to be copied. After
-/// the promotion it would never be.
+/// Fails if a change to the ACLs of these topics has yet to be copied, or to any other ACL if they
+/// are the last copies. After the promotion it would never be.
 pub async fn check_access_copied(
     clusters: &mut Clusters<'_>,
     situation: &Situation,
     copies: &[&KnownCopy<'_>],
 ) -> Result<(), Failure> {
-    let created = created_for(
-        &situation.state,
-        &situation.source.topology.cluster_id,
-        Kind::Acls,
-    );
-    if created.is_empty() {
-        return Ok(());
-    }
-    let source = describe(&mut clusters.source, Kind::Acls).await?;
-    let target = describe(&mut clusters.target, Kind::Acls).await?;
-    let Some((mut source, target)) = source.zip(target) else {
+    let (state, cluster_id) = (&situation.state, &situation.source.topology.cluster_id);
+    let Some(mut source) = describe(&mut clusters.source, Kind::Acls).await? else {
         return Ok(());
     };
+    let created = created_for(state, cluster_id, Kind::Acls);
     remove_fences(&mut source, &created);
-    let plan = plan(&source, &target, &created);
-    let revoked = plan.remove.iter().filter(|it| target.contains_key(it));
-    let changed = plan.set.keys().chain(revoked);
-    let changed = some_of(changed.filter(|it| {
+    let are_last = situation.unpromoted_count() <= copies.len();
+    let resources = Resources::of(state, &situation.target.topology);
+    let is_due = |grant: &&Grant| {
+        let is_followed = || !(created.contains(grant) && resources.has_moved(grant));
         copies
             .iter()
-            .any(|copy| it.covers(ResourceType::Topic, &copy.name))
-    }));
+            .any(|it| grant.covers(ResourceType::Topic, &it.name))
+            || are_last && grant.is_shared() && is_followed()
+    };
+    let Some(target) = describe(&mut clusters.target, Kind::Acls).await? else {
+        let failure = || {
+            Failure::failed(format!(
+                "{}; enable it, or use --skip acls",
+                no_authorizer()
+            ))
+        };
+        return source
+            .keys()
+            .find(is_due)
+            .map_or(Ok(()), |_| Err(failure()));
+    };
+    let plan = plan(&source, &target, &created);
+    let revoked = plan.remove.iter().filter(|it| target.contains_key(it));
+    let changed = some_of(plan.set.keys().chain(revoked).filter(is_due));
     match changed.is_empty() {
         true => Ok(()),
         false => Err(Failure::try_again(format!(

@@ -89,6 +89,11 @@ impl Grant {
         !is_of_other_topic
     }
 
+    /// Returns whether the grant is copied whichever topics are.
+    pub fn is_shared(&self) -> bool {
+        self.is_copied(|_| false)
+    }
+
     /// Returns whether this is an ACL that applies to a resource.
     pub fn covers(&self, resource: ResourceType, name: &str) -> bool {
         let acl = self.acl().filter(|acl| acl.resource == resource);

@@ -10,6 +10,7 @@ use thalweg_access::acl::{Acl, Operation};
 use thalweg_wire::messages::{DescribeAclsRequest, DescribeClientQuotasRequest};
 
 pub const ACCESS_COPIED: &str = "check: ACLs and quotas have followed";
+pub const STAYS_REVOKED: &str = "check: a revoked ACL stays revoked after a failback";
 pub const RATE: &str = "producer_byte_rate";
 /// The user whose ACL and quota only the new cluster has.
 const LOCAL_USER: &str = "local";
@@ -91,4 +92,27 @@ pub async fn compare(shared: &Shared) -> Result<(), String> {
     }
     shared.count(ACCESS_COPIED);
     Ok(())
+}
+
+/// Revokes a copied ACL on the new cluster, and returns its principal if that has succeeded.
+pub async fn revoke_copied(shared: &Shared) -> Option<String> {
+    let mut client = Client::new(shared, NEW);
+    let principal = principals(&mut client).await?.pop_last()?;
+    let user = principal
+        .strip_prefix("User:")
+        .filter(|it| *it != LOCAL_USER)?;
+    let request = delete_acl(&may(user, Operation::Read));
+    let result = client.call(None, &request, 3).await?.filter_results.pop()?;
+    let is_deleted =
+        result.error_code == 0 && result.matching_acls.iter().any(|it| it.error_code == 0);
+    is_deleted.then_some(principal)
+}
+
+/// Checks that the old cluster has no ACL of this principal.
+pub async fn check_revoked(shared: &Shared, principal: &str) {
+    match principals(&mut Client::new(shared, OLD)).await {
+        Some(all) if all.contains(principal) => shared.violate("a revoked ACL is back", principal),
+        Some(_) => shared.count(STAYS_REVOKED),
+        None => {}
+    }
 }

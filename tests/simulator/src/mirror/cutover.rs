@@ -1,5 +1,6 @@
 //! The planned end of a random run: groups and producers move under faults, and perhaps return.
 
+use super::access;
 use super::admin::Admin;
 use super::checks::LOST;
 use super::consumers::{Member, consume_all, partitions_of};
@@ -112,10 +113,14 @@ impl Run {
         let reverse = async || self.operator.reverse(topics).await;
         self.operator.repeat("reverse fails", reverse).await?;
         drop(faults);
+        let revoked = access::revoke_copied(&shared).await;
         let operator = Operator::new(&shared, FAILBACK).selecting(topics);
         self.start_mirrors(operator.clone());
         self.consumers = vec![consume_all(&shared, OLD)];
         self.cut_over(&operator, topics).await?;
+        if let Some(principal) = revoked {
+            access::check_revoked(&shared, &principal).await;
+        }
         shared.count(FAILED_BACK);
         Some(())
     }

@@ -44,6 +44,7 @@ const PLANTED_SEEDS_MAX: usize = 100;
 /// The faults and events that any long range of seeds must reach.
 const EVENTS: &[&str] = &[
     access::ACCESS_COPIED,
+    access::STAYS_REVOKED,
     admin::CONFIG_CHANGED,
     admin::PARTITIONS_ADDED,
     admin::RECORDS_DELETED,

@@ -2,6 +2,7 @@
 
 use super::super::access::{RATE, may, principals, quotas};
 use super::super::client::Message;
+use super::super::world::FAILBACK;
 use super::*;
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::security::{allow, create_acl, delete_acl, quota_of};
@@ -223,7 +224,7 @@ fn check_lists_missing_permissions_and_changes_nothing() {
 }
 
 #[test]
-fn check_reports_acls_for_a_target_without_an_authorizer() {
+fn check_and_promote_report_acls_for_a_target_without_an_authorizer() {
     let prepare = |world: &mut World| world.sims[OLD].cluster.require_logins();
     script_on(single_nodes(), prepare, async |it| {
         it.send(OLD, &create_acl(&may("ann", Operation::Read)), 3)
@@ -233,6 +234,8 @@ fn check_reports_acls_for_a_target_without_an_authorizer() {
 
         check_has(&report.problems, "the target has no authorizer");
         check_has(&report.warnings, "super.users");
+        it.copy_orders().await;
+        check_fails(it.promote(ORDERS).await, FAILED, "has no authorizer");
     });
 }
 
@@ -315,5 +318,45 @@ fn a_topic_whose_acls_differ_is_promoted_only_if_they_are_skipped() {
         check_fails(it.promote(ORDERS).await, TRY_AGAIN, "--skip acls");
         let skipping = it.operator.with(|it| it.skips_acls = true);
         skipping.promote(&[]).await.expect("it is complete");
+    });
+}
+
+#[test]
+fn the_last_copy_is_not_promoted_while_the_target_lacks_the_acl_of_a_group() {
+    script_with_logins(async |it| {
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        it.copy_orders().await;
+
+        let acl = allow("ann", Operation::Read.on_group("g"));
+        it.send(OLD, &create_acl(&acl), 3).await;
+
+        it.promote(OTHER).await.expect("ACLs still follow");
+        check_fails(it.promote(ORDERS).await, TRY_AGAIN, "User:ann");
+        it.copy().await;
+        it.promote(ORDERS).await.expect("it has all ACLs");
+    });
+}
+
+#[test]
+fn after_reverse_the_original_acls_and_quotas_follow_their_copies() {
+    script_with_logins(async |it| {
+        let acl = may("ann", Operation::Read);
+        it.send(OLD, &create_acl(&acl), 3).await;
+        it.set_quota(OLD, "ann", Some(1e6)).await;
+        it.promote_orders().await;
+        it.operator.reverse(&[]).await.expect("it was planned");
+
+        it.send(NEW, &delete_acl(&acl), 3).await;
+        it.set_quota(NEW, "ann", Some(2e6)).await;
+        assert_eq!(
+            it.try_copy(&Operator::new(&it.shared, FAILBACK)).await,
+            Ok(())
+        );
+
+        assert_eq!(principals(&mut it.client(OLD)).await, Some([].into()));
+        assert_eq!(
+            quotas(&mut it.client(OLD)).await,
+            Some(["ann 2000000".to_owned()].into())
+        );
     });
 }
