@@ -1,20 +1,20 @@
 //! `mirror move-group`: gives groups their exact offsets on the other side.
 
+mod positions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::Timing;
 use crate::client::Client;
-use crate::copies::{Clusters, KnownCopy, Situation, stopped};
+use crate::copies::{Clusters, Situation};
 use crate::groups::{
     Group, Listing, Offsets, commit, coordinator_of, copy_share_configs, fetch_offsets, further,
     list_groups, may_be_used,
 };
 use crate::network::{Network, Side, time_left};
-use crate::partitions::{Bound, offset_of};
-use crate::state::{self, Change, CopiedGroup, Key};
-use crate::tasks::{Context, about, some_of};
-use crate::validate::{Validated, validate};
+use crate::state::{self, Change, CopiedGroup, Key, Promotion};
+use crate::tasks::{about, some_of};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Span, Ticks};
 
@@ -116,7 +116,7 @@ async fn attempt(
                 "{subject} still commits offsets; stop it"
             )));
         }
-        let offsets = check(context, &situation, offsets, options).await;
+        let offsets = positions::check(context, &situation, offsets, options).await;
         // A running mirror may commit lower offsets for as long as the copy lacks these.
         let offsets = offsets.inspect_err(|_| drop(watch.offsets.remove(name)));
         let offsets = offsets.map_err(|it| about(&subject, it))?;
@@ -174,10 +174,12 @@ async fn read_unmoved<'a>(
         // The group may have gone on here since it was moved.
         let (_, present) = read_destination(to, group).await?;
         offsets.retain(|key, it| {
+            let has_changed =
+                || state.moved_offset(name, topics[&key.0].id, key.1) != Some(it.offset);
             !has_moved(&key.0)
                 || present
                     .get(key)
-                    .is_none_or(|there| there.offset < it.offset)
+                    .is_none_or(|there| there.offset < it.offset && has_changed())
         });
         let is_left = |topic: &str| match options.only_mirrored {
             true => situation.has_copy(topic),
@@ -200,128 +202,6 @@ fn check_no_members(group: &Group) -> Result<(), Failure> {
     }
 }
 
-/// Returns the offsets to commit, if the other side has the same records from each of them on.
-async fn check(
-    context: Context<'_>,
-    situation: &Situation,
-    mut offsets: Offsets,
-    options: &MoveOptions,
-) -> Result<Offsets, Failure> {
-    // Kafka before 2.5 keeps the offsets of deleted topics, and a standby those of lost ones.
-    let from = situation.side(options.origin());
-    offsets.retain(|(topic, _), _| from.topology.topics.contains_key(topic));
-    let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
-    let others = Vec::from_iter(topics.iter().filter(|it| !situation.has_copy(it)));
-    if !others.is_empty() && !options.only_mirrored {
-        return Err(Failure::failed(format!(
-            "it has offsets in topics that are not mirrored, and would lose its position there: \
-             {}. Mirror them too, or use --only-mirrored",
-            some_of(others)
-        )));
-    }
-    offsets.retain(|(topic, _), _| situation.has_copy(topic));
-    if offsets.is_empty() {
-        return Err(Failure::failed("it has no offsets in mirrored topics"));
-    }
-    for topic in topics.iter().filter(|it| situation.has_copy(it)) {
-        let copy = situation.copy(topic)?;
-        let partitions = offsets.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
-        let positions = Vec::from_iter(partitions.map(|((_, index), it)| (*index, it.offset)));
-        check_topic(context, situation, &copy, &positions, options.back).await?;
-    }
-    Ok(offsets)
-}
-
-async fn check_topic(
-    context: Context<'_>,
-    situation: &Situation,
-    copy: &KnownCopy<'_>,
-    positions: &[(i32, i64)],
-    back: bool,
-) -> Result<(), Failure> {
-    // A group may leave a stopped copy if validation shows that its offsets still mean the same.
-    let stop = copy.stop.filter(|_| !back);
-    situation.check_continues(&KnownCopy {
-        stop,
-        ..copy.clone()
-    })?;
-    let subjects = positions
-        .iter()
-        .map(|(index, _)| situation.subject(copy, *index));
-    let subjects: Vec<_> = subjects.collect::<Result<_, _>>()?;
-    let mut validated = match copy.current_promotion() {
-        Some(_) => Vec::new().into_iter(),
-        None => validate(context, &subjects).await.into_iter(),
-    };
-    for (subject, &(index, offset)) in subjects.iter().zip(positions) {
-        let (place, pair) = (format!("{}:{index}", copy.name), &subject.pair);
-        let starts = match validated.next().transpose()? {
-            Some(Validated::Diverged(reason)) => return Err(stopped(&copy.name, &reason)),
-            Some(Validated::Valid(checkpoint, _)) if checkpoint.offset < offset => {
-                let end = checkpoint.offset;
-                let message =
-                    format!("it is at offset {offset} of {place}, which is copied up to {end}");
-                return Err(situation.behind(&pair.target, &message));
-            }
-            Some(Validated::Valid(_, survey)) => [survey.source.start, survey.target.start],
-            None => {
-                check_promoted(situation, copy, index, offset, back)?;
-                let source = offset_of(&context, &pair.source, Bound::LogStart).await?;
-                [
-                    source,
-                    offset_of(&context, &pair.target, Bound::LogStart).await?,
-                ]
-            }
-        };
-        let [from, to] = if back { [starts[1], starts[0]] } else { starts };
-        if to > offset.max(from) {
-            let side = if back {
-                pair.source.peer.side
-            } else {
-                pair.target.peer.side
-            };
-            return Err(Failure::failed(format!(
-                "it would skip offsets {} to {} of {place}, which {side} has deleted; let it \
-                 read them first",
-                offset.max(from),
-                to - 1
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Checks that an offset of a promoted topic means the same on both sides.
-fn check_promoted(
-    situation: &Situation,
-    copy: &KnownCopy<'_>,
-    index: i32,
-    offset: i64,
-    back: bool,
-) -> Result<(), Failure> {
-    let promotion = copy.promotion.filter(|it| !(back && it.is_forced));
-    let Some(promotion) = promotion else {
-        let name = &copy.name;
-        return Err(Failure::failed(format!(
-            "{name} was promoted by force, so the sides differ"
-        )));
-    };
-    let way_back = situation.state.ways_back.get(&(copy.id, index));
-    let common_end = way_back.map_or(promotion.end_of(index), |it| it.offset);
-    let place = format!("it is at offset {offset} of {}:{index}", copy.name);
-    match (offset <= common_end, back) {
-        (true, _) => Ok(()),
-        (false, true) => Err(Failure::try_again(format!(
-            "{place}, which the source has up to {common_end}; `thalweg mirror run --back` must \
-             copy the rest"
-        ))),
-        (false, false) => Err(Failure::failed(format!(
-            "{place}, but from {common_end} on the promoted topic has other records, which it \
-             would skip. Set its offsets on the target with `thalweg group reset-offsets`"
-        ))),
-    }
-}
-
 /// Commits the offsets on the other side, and notes where the group is. Returns its offsets there.
 async fn switch(
     clusters: &mut Clusters<'_>,
@@ -339,16 +219,17 @@ async fn switch(
     if !back {
         check_no_leftovers(situation, name, &present, offsets)?;
     }
+    let unstarted = unstarted_partitions(situation, &present, offsets);
+    if stopped.is_share_group && !back && !unstarted.is_empty() {
+        context.info(format!(
+            "the group {} has no start offset in {unstarted}, and gets all records there",
+            Quoted(name)
+        ));
+    }
     present.retain(|key, _| offsets.contains_key(key));
-    let mark = situation.state.copied_groups.get(name);
     let (mut offsets, topics) = (offsets.clone(), &situation.target.topology.topics);
     let changes = if back {
-        let may_have_moved =
-            situation.state.moved_groups.contains_key(name) || may_be_used(stopped, &offsets, mark);
-        if !may_have_moved {
-            let message = "it has not moved, so the source has its offsets";
-            return Err(Failure::failed(message));
-        }
+        check_has_moved(situation, stopped, &offsets)?;
         // The consumers may have continued on the source before this command.
         offsets.retain(|key, it| {
             present
@@ -361,16 +242,11 @@ async fn switch(
             Change::remove(Key::MovedGroup(name.clone())),
         ]
     } else {
-        let is_used = may_be_used(&group, &present, mark);
-        if let Some(((topic, index), offset)) = further(&present, &offsets).find(|_| is_used) {
-            return Err(Failure::failed(format!(
-                "it may have been used on the target, and is further there: at offset {offset} of \
-                 {topic}:{index}. To continue at the source's offsets, first delete it on the \
-                 target with `thalweg group delete`"
-            )));
-        }
-        let ids = offsets.keys().map(|(topic, _)| topics[topic].id);
-        vec![situation.state.move_group(name, ids, true)]
+        check_no_rewind(situation, &group, &present, &offsets)?;
+        let moved = offsets
+            .iter()
+            .map(|((topic, index), it)| (topics[topic].id, *index, it.offset));
+        vec![situation.state.move_group(name, moved)]
     };
     if !offsets.is_empty() {
         check_no_members(&group)?;
@@ -380,6 +256,63 @@ async fn switch(
     state::write(&mut clusters.target, &changes).await?;
     present.extend(offsets);
     Ok(present)
+}
+
+/// Names the partitions of a group's topics in which neither side has an offset for it.
+fn unstarted_partitions(situation: &Situation, present: &Offsets, offsets: &Offsets) -> String {
+    let topics = BTreeSet::from_iter(offsets.keys().map(|it| &it.0));
+    let keys = topics.into_iter().flat_map(|topic| {
+        let count = situation.target.topology.topics[topic].partition_count();
+        (0..count).map(|index| (topic.clone(), index))
+    });
+    let keys = keys.filter(|it| !offsets.contains_key(it) && !present.contains_key(it));
+    some_of(keys.map(|(topic, index)| format!("{topic}:{index}")))
+}
+
+fn promotion_of<'a>(situation: &'a Situation, topic: &str) -> Option<&'a Promotion> {
+    situation
+        .state
+        .promotions
+        .get(&situation.target.topology.topics[topic].id)
+}
+
+/// Fails if a group of the target has only copied offsets, which may be outdated.
+fn check_has_moved(situation: &Situation, group: &Group, offsets: &Offsets) -> Result<(), Failure> {
+    let (state, name) = (&situation.state, &group.name);
+    let has_read_new_records = offsets.iter().any(|((topic, index), committed)| {
+        promotion_of(situation, topic).is_some_and(|it| committed.offset > it.end_of(*index))
+    });
+    let is_used = may_be_used(group, offsets, state.copied_groups.get(name));
+    match state.moved_groups.contains_key(name) || is_used || has_read_new_records {
+        true => Ok(()),
+        false => Err(Failure::failed(
+            "it has not moved, so the source has its offsets",
+        )),
+    }
+}
+
+/// Fails if `offsets` would lower one that consumers may have committed on the target.
+fn check_no_rewind(
+    situation: &Situation,
+    group: &Group,
+    present: &Offsets,
+    offsets: &Offsets,
+) -> Result<(), Failure> {
+    let is_used = may_be_used(
+        group,
+        present,
+        situation.state.copied_groups.get(&group.name),
+    );
+    // A consumer without membership and leader epochs leaves no trace but its offsets.
+    let is_promoted = |topic| promotion_of(situation, topic).is_some();
+    match further(present, offsets).find(|((topic, _), _)| is_used || is_promoted(topic)) {
+        Some(((topic, index), offset)) => Err(Failure::failed(format!(
+            "it may have been used on the target, and is further there: at offset {offset} of \
+             {topic}:{index}. To continue at the source's offsets, first delete it on the target \
+             with `thalweg group delete`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Fails if the target has a copied offset that the source has deleted since.
@@ -416,12 +349,7 @@ async fn read_destination(
     let Some(group) = groups.into_iter().find(|it| it.name == stopped.name) else {
         return Ok((stopped.unused_at(coordinator), Offsets::new()));
     };
-    if group.is_share_group != stopped.is_share_group {
-        let side = to.side;
-        return Err(Failure::failed(format!(
-            "{side} has a group of another kind with this name"
-        )));
-    }
+    group.check_kind(stopped)?;
     let offsets = fetch_offsets(&to.context, &[&group], true)
         .await
         .remove(0)?;

@@ -4,6 +4,7 @@
 //! becomes `none`. Once the promotion is stored it is only ever completed, so the command can be
 //! repeated after a kill at any step.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -359,19 +360,30 @@ async fn add_group_notes(
     let on_source = offsets_by_group(&context, &situation.source.topology).await?;
     for topic in promoted {
         let id = situation.copy(&topic.name)?.id;
-        let unmoved = on_source.iter().filter(|(name, offsets)| {
-            let present = on_target
-                .get(*name)
-                .filter(|_| situation.state.has_moved(name, id).is_some());
-            let mut of_topic =
-                offsets.range((topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX));
-            of_topic.any(|(key, it)| {
-                present
-                    .and_then(|all| all.get(key))
-                    .is_none_or(|there| there.offset < it.offset)
-            })
-        });
-        let unmoved = some_of(unmoved.map(|(name, _)| Quoted(name)));
+        let (mut unmoved, mut further) = (BTreeSet::new(), BTreeSet::new());
+        for (group @ (name, _), offsets) in &on_source {
+            let has_moved = situation.state.has_moved(name, id);
+            for (key, it) in offsets.range((topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX))
+            {
+                let present = on_target
+                    .get(group)
+                    .and_then(|all| Some(all.get(key)?.offset));
+                let moved = present.and(situation.state.moved_offset(name, id, key.1));
+                if present > Some(it.offset) && has_moved != Some(true) {
+                    further.insert(name);
+                } else if has_moved.is_none() || present.max(moved) < Some(it.offset) {
+                    unmoved.insert(name);
+                }
+            }
+        }
+        let [unmoved, further] =
+            [unmoved, further].map(|names| some_of(names.into_iter().map(|it| Quoted(it))));
+        topic.notes.extend((!further.is_empty()).then(|| {
+            format!(
+                "these groups are further on the target without `thalweg mirror move-group`, so \
+                 consumers that come from the source would skip records: {further}"
+            )
+        }));
         topic.notes.extend((!unmoved.is_empty()).then(|| {
             format!(
                 "these groups have not moved, and see no new records until \

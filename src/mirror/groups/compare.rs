@@ -16,7 +16,8 @@ use thalweg_base::{Quoted, Span};
 /// How many intervals of `run` the offsets get to arrive on the target.
 const ROUNDS_AWAITED: u64 = 3;
 
-type ByGroup = BTreeMap<String, Offsets>;
+/// The offsets of groups, by their names and whether they are share groups.
+type ByGroup = BTreeMap<(String, bool), Offsets>;
 
 /// Returns the offsets of all groups of a cluster.
 pub async fn offsets_by_group(
@@ -29,7 +30,7 @@ pub async fn offsets_by_group(
             .iter()
             .zip(fetch_offsets(context, &groups, false).await)
         {
-            all.insert(group.name.clone(), offsets?);
+            all.insert((group.name.clone(), group.is_share_group), offsets?);
         }
     }
     listing.failure.map_or(Ok(all), Err)
@@ -69,9 +70,9 @@ fn judge(
     [first, copied, last]: [&ByGroup; 3],
 ) -> Result<Verdict, Failure> {
     let mut verdict = Verdict::default();
-    for (group, offsets) in first {
+    for (identity @ (group, _), offsets) in first {
         for (key @ (topic, index), first) in offsets {
-            let offset_in = |all: &ByGroup| Some(all.get(group)?.get(key)?.offset);
+            let offset_in = |all: &ByGroup| Some(all.get(identity)?.get(key)?.offset);
             let (copied, last) = (offset_in(copied), offset_in(last).unwrap_or(first.offset));
             let copy = situation.copy(topic)?;
             let is_followed =
@@ -81,6 +82,14 @@ fn judge(
                 (true, false) => (&mut verdict.notes, "is no longer copied"),
                 (false, true) if copied > Some(last) => {
                     (&mut verdict.differences, "would skip records")
+                }
+                (false, false)
+                    if copied > Some(last) && state.has_moved(group, copy.id) != Some(true) =>
+                {
+                    (
+                        &mut verdict.notes,
+                        "is further on the target without `move-group`",
+                    )
                 }
                 (false, _) => {
                     verdict.equal += u64::from(is_followed);

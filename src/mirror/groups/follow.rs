@@ -1,6 +1,6 @@
 //! Copies the offsets of the source's groups, so that a standby can take over at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -39,6 +39,8 @@ pub struct GroupSync<'a> {
     state: State,
     /// The offsets that the target had at the end of a group's last round.
     copied: BTreeMap<String, Offsets>,
+    /// The ids of the copies in the last round. One that was made again has no offsets.
+    copies: BTreeSet<Uuid>,
     /// The target's coordinators, until a request to one fails.
     coordinators: BTreeMap<String, Peer>,
     rounds: u64,
@@ -106,6 +108,7 @@ impl<'a> GroupSync<'a> {
             state: State::default(),
             copied: BTreeMap::new(),
             coordinators: BTreeMap::new(),
+            copies: BTreeSet::new(),
             rounds: 0,
         }
     }
@@ -120,6 +123,12 @@ impl<'a> GroupSync<'a> {
             .retain(|name, _| listing.groups.contains_key(name));
         self.coordinators
             .retain(|name, _| listing.groups.contains_key(name));
+        let earlier = std::mem::replace(&mut self.copies, limits.values().map(|it| it.0).collect());
+        for offsets in self.copied.values_mut() {
+            offsets.retain(|(topic, _), _| {
+                limits.get(topic).is_some_and(|it| earlier.contains(&it.0))
+            });
+        }
         let (mut listed, mut failures) = (Listed::new(), Vec::new());
         for groups in listing.by_request() {
             let mut rest = &groups[..];
@@ -179,10 +188,8 @@ impl<'a> GroupSync<'a> {
         deadline: Ticks,
     ) -> Result<(), Failure> {
         let (context, name) = (self.target.context, &source.name);
-        let (wanted, moved): (Offsets, Offsets) = capped(offsets.clone(), limits)
-            .into_iter()
-            .partition(|((topic, _), _)| self.state.has_moved(name, limits[topic].0).is_none());
-        let may_read_on = source.has_members && !moved.is_empty();
+        let (wanted, moved) = self.split(source, &offsets, limits);
+        let may_read_on = !moved.is_empty();
         // A share group needs its configs also before it has a start offset.
         let is_new_share_group = source.is_share_group && offsets.is_empty();
         if wanted.is_empty() && !may_read_on && !is_new_share_group {
@@ -190,8 +197,12 @@ impl<'a> GroupSync<'a> {
             return Ok(());
         }
         let mut group = self.find_on_target(source, listed).await?;
+        let is_deleted = !wanted.is_empty()
+            && !is_listed(listed, &group)
+            && self.state.copied_groups.contains_key(name);
         let is_unchanged = self.copied.get(name) == Some(&wanted)
             && !group.has_members
+            && !is_deleted
             && !self.rounds.is_multiple_of(RECHECK_ROUNDS);
         if is_unchanged && !may_read_on {
             return Ok(());
@@ -209,7 +220,7 @@ impl<'a> GroupSync<'a> {
         let reads_on = may_read_on && further(&moved, &present).next().is_some();
         present.retain(|key, _| wanted.contains_key(key));
         let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
-        if further(&present, &offsets).next().is_some() {
+        if is_deleted || further(&present, &offsets).next().is_some() {
             // The group may have moved, or had a member, since this round began.
             self.update_state().await?;
             listed.remove(&group.coordinator);
@@ -227,6 +238,20 @@ impl<'a> GroupSync<'a> {
             self.copied.insert(name.clone(), wanted);
         }
         reads_on.then(|| reading_on(name)).map_or(Ok(()), Err)
+    }
+
+    /// Returns the capped offsets that follow the source, and those in which the group has moved
+    /// but may have continued on the source.
+    fn split(&self, group: &Group, offsets: &Offsets, limits: &Limits) -> (Offsets, Offsets) {
+        let (state, name) = (&self.state, &group.name);
+        let (wanted, mut moved): (Offsets, Offsets) = capped(offsets.clone(), limits)
+            .into_iter()
+            .partition(|((topic, _), _)| state.has_moved(name, limits[topic].0).is_none());
+        moved.retain(|key @ (topic, index), _| {
+            group.has_members
+                || state.moved_offset(name, limits[topic].0, *index) != Some(offsets[key].offset)
+        });
+        (wanted, moved)
     }
 
     /// Fails if the target has an offset beyond the source's that consumers may have committed.
@@ -275,7 +300,7 @@ impl<'a> GroupSync<'a> {
         }
         let copied = self.state.copied_groups.get(name);
         if is_used_on_target(group, present, copied) {
-            let moved = self.state.move_group(name, ids, false);
+            let moved = self.state.use_group(name, ids);
             self.state.write(&mut self.target, vec![moved]).await?;
             let name = Quoted(name);
             let message = format!("the group {name} is used on the target, and no longer copied");
@@ -310,10 +335,11 @@ impl<'a> GroupSync<'a> {
             listed.insert(peer.clone(), groups.map(by_name));
         }
         let groups = listed[&peer].as_ref().map_err(crate::tasks::copy_of)?;
-        Ok(groups
+        let group = groups
             .get(name)
             .cloned()
-            .unwrap_or_else(|| source.unused_at(peer)))
+            .unwrap_or_else(|| source.unused_at(peer));
+        group.check_kind(source).map(|()| group)
     }
 }
 
@@ -358,18 +384,6 @@ async fn commit_until(
             Quoted(&group.name)
         ))),
         timeout => commit(&context.with_timeout(timeout), group, offsets).await,
-    }
-}
-
-impl Group {
-    /// Returns a group of this name and kind that does not exist yet.
-    pub fn unused_at(&self, coordinator: Peer) -> Self {
-        Self {
-            coordinator,
-            has_members: false,
-            had_members: false,
-            ..self.clone()
-        }
     }
 }
 

@@ -94,6 +94,27 @@ impl Listing {
 }
 
 impl Group {
+    /// Returns a group of this name and kind that does not exist yet.
+    pub fn unused_at(&self, coordinator: Peer) -> Self {
+        Self {
+            coordinator,
+            has_members: false,
+            had_members: false,
+            ..self.clone()
+        }
+    }
+
+    /// Fails unless both are share groups, or neither is.
+    pub fn check_kind(&self, other: &Self) -> Result<(), Failure> {
+        let (name, side) = (Quoted(&self.name), self.coordinator.side);
+        match self.is_share_group == other.is_share_group {
+            true => Ok(()),
+            false => Err(Failure::failed(format!(
+                "{side} has a group of another kind with the name {name}; delete it there"
+            ))),
+        }
+    }
+
     fn id(&self) -> GroupId {
         GroupId(text(&self.name))
     }

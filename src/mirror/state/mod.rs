@@ -127,6 +127,10 @@ pub struct MovedGroup {
     /// The copies in which the group's offsets no longer follow the source. The value is true if
     /// `move_group` has committed them, and false if the group was found in use on the target.
     pub topics: BTreeMap<Uuid, bool>,
+    /// The offsets that `move_group` has committed, by copy and partition. They tell a reset on
+    /// the target from consumers that have continued on the source.
+    #[serde(default)]
+    pub offsets: BTreeMap<Uuid, BTreeMap<i32, i64>>,
 }
 
 /// A change of the state.
@@ -234,15 +238,34 @@ impl State {
         self.moved_groups.get(group)?.topics.get(&id).copied()
     }
 
-    /// Returns the change which notes that a group has moved in these copies too.
+    /// Returns the offset with which `move_group` has moved a group in a partition of a copy.
+    pub fn moved_offset(&self, group: &str, id: Uuid, index: i32) -> Option<i64> {
+        self.moved_groups
+            .get(group)?
+            .offsets
+            .get(&id)?
+            .get(&index)
+            .copied()
+    }
+
+    /// Returns the change which notes that consumers use a group in these copies too.
+    pub fn use_group(&self, group: &str, ids: impl Iterator<Item = Uuid>) -> Change {
+        let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
+        ids.for_each(|id| _ = moved.topics.entry(id).or_default());
+        Change::set(Key::MovedGroup(group.to_owned()), &moved)
+    }
+
+    /// Returns the change which notes that a group has moved with these offsets too.
     pub fn move_group(
         &self,
         group: &str,
-        ids: impl Iterator<Item = Uuid>,
-        is_exact: bool,
+        offsets: impl Iterator<Item = (Uuid, i32, i64)>,
     ) -> Change {
         let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
-        ids.for_each(|id| *moved.topics.entry(id).or_default() |= is_exact);
+        for (id, index, offset) in offsets {
+            moved.topics.insert(id, true);
+            moved.offsets.entry(id).or_default().insert(index, offset);
+        }
         Change::set(Key::MovedGroup(group.to_owned()), &moved)
     }
 }

@@ -38,7 +38,7 @@ impl Script {
     }
 
     /// Lets `UNCLEAN` lose its offsets 2 to 4 after they were copied, and writes as many others.
-    async fn lose_copied_records(&self) {
+    pub(super) async fn lose_copied_records(&self) {
         let mut admin = self.admin(OLD);
         (admin.create(UNCLEAN, 1, &[("min.insync.replicas", "1")])).await;
         self.write(OLD, UNCLEAN, 2).await;

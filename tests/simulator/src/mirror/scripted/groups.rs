@@ -13,7 +13,7 @@ use thalweg_wire::messages::alter_share_group_offsets_request::{
 };
 use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, DeleteGroupsRequest, GroupId};
 
-const GROUP: &str = "g";
+pub(super) const GROUP: &str = "g";
 
 impl Script {
     pub(super) async fn offset(&self, site: Site) -> i64 {
@@ -21,11 +21,17 @@ impl Script {
         found.expect("it is read")[0]
     }
 
-    async fn check_not_moved(&self, code: u8, text: &str) {
+    pub(super) async fn check_not_moved(&self, code: u8, text: &str) {
         check_fails(self.operator.move_group(GROUP, false).await, code, text);
     }
 
-    async fn set_start_offset(&self, offset: i64) {
+    pub(super) async fn delete_group(&self, site: Site) {
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(GROUP))]);
+        let response = self.client(site).call(None, &request, 2).await;
+        assert_eq!(response.map(|it| it.results[0].error_code), Some(0));
+    }
+
+    pub(super) async fn set_start_offset(&self, offset: i64) {
         let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset);
         let topic = AlterShareGroupOffsetsRequestTopic::default()
             .with_topic_name(name(ORDERS))
@@ -106,6 +112,7 @@ fn the_start_offsets_of_a_share_group_follow_and_move() {
             .expect("it moves");
 
         assert_eq!(it.start_offset_on_target().await, Some(2));
+        check_has(&it.messages(), "has no start offset in orders:1");
     });
 }
 
@@ -418,8 +425,7 @@ fn a_group_that_was_tried_on_a_standby_is_reported_until_it_follows_again() {
         let _member = Member::join_only(&it.shared, GROUP, OLD).await;
 
         it.until_reported("reads on at the source").await;
-        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(GROUP))]);
-        it.client(NEW).call(None, &request, 2).await;
+        it.delete_group(NEW).await;
         it.until(async || it.offset(NEW).await == 3).await;
     });
 }

@@ -2,12 +2,13 @@
 //!
 //! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `gaps` replicas
 //! that have compacted differently, `settings` configs, ACLs and quotas, `groups` `move-group`,
-//! `promotion` both kinds of `promote`, `way_back` `reverse` and `run --back`, and `limits` rates,
-//! sizes and timeouts.
+//! `group_changes` resets and deletions of groups, `promotion` both kinds of `promote`, `way_back`
+//! `reverse` and `run --back`, and `limits` rates, sizes and timeouts.
 
 mod cleanup;
 mod copy;
 mod gaps;
+mod group_changes;
 mod groups;
 mod limits;
 mod promotion;
