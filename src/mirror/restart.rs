@@ -8,7 +8,7 @@ use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::state::{self, Change, Key};
-use crate::tasks::{check_code, some_of};
+use crate::tasks::{about, check_code, some_of};
 use crate::topics::View;
 use crate::validate::{Validated, validate};
 use thalweg_base::Quoted;
@@ -18,6 +18,7 @@ use thalweg_wire::messages::DeleteTopicsRequest;
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::mirror::MirrorState;
 
+const AWAIT_STOP: &str = "leave `thalweg mirror run` running, which stops the copy if this lasts";
 const SAVE_OFFSETS: &str = "unless `thalweg mirror move-group --back` has returned them first";
 
 /// Deletes stopped copies, and returns what was deleted. Without `is_confirmed` it deletes nothing,
@@ -147,7 +148,11 @@ async fn check_stopped(
     }
     let (context, configs) = (clusters.context, situation.source.configs_of(name)?);
     for (subject, validated) in subjects.iter().zip(validate(context, &subjects).await) {
-        let (checkpoint, survey) = match validated? {
+        let explain = |failure| match failure == subject.older_leader() {
+            true => about(AWAIT_STOP, failure),
+            false => failure,
+        };
+        let (checkpoint, survey) = match validated.map_err(explain)? {
             Validated::Diverged(reason) => return Ok(reason),
             Validated::Valid(checkpoint, survey) => (checkpoint, survey),
         };

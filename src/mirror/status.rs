@@ -56,7 +56,10 @@ impl Status {
             TopicState::Stopped => false,
             _ => it.lag == Some(0),
         };
-        !self.topics.is_empty() && self.errors.is_empty() && self.topics.iter().all(is_caught_up)
+        !self.topics.is_empty()
+            && self.errors.is_empty()
+            && self.source_error.is_none()
+            && self.topics.iter().all(is_caught_up)
     }
 }
 
@@ -205,7 +208,7 @@ async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [Topi
         .iter_mut()
         .filter(|it| it.state == TopicState::Promoted)
     {
-        topic.reason = None;
+        topic.reason = situation.copy(&topic.name).err().map(|it| it.message);
         promoted.push(topic.name.clone());
     }
     let views = [&situation.source, &situation.target];

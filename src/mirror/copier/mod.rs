@@ -174,15 +174,17 @@ impl Copier {
 
     /// Adopts the topics that a round has found.
     pub fn on_topics(&mut self, round: &mut Round, now: Ticks) {
+        // `reverse` binds a backup to the topic that was restored from it.
+        let identity = |copy: &Copy| (copy.target_id, copy.binding.topic_id);
         let by_id = self
             .topics
             .iter()
-            .map(|(number, it)| (it.copy.target_id, *number));
+            .map(|(number, it)| (identity(&it.copy), *number));
         let numbers = BTreeMap::from_iter(by_id);
         let mut earlier = std::mem::take(&mut self.topics);
         for mut copy in std::mem::take(&mut round.copies) {
             let known = numbers
-                .get(&copy.target_id)
+                .get(&identity(&copy))
                 .and_then(|it| earlier.remove_entry(it));
             self.next_topic += 1;
             let (topic, stop) = known.map_or((self.next_topic, None), |it| (it.0, it.1.stop));

@@ -304,3 +304,16 @@ fn writes_to_a_source_topic_that_was_created_again_after_the_promotion_are_repor
         check_has(reason.as_slice(), "has records from offset 0 on");
     });
 }
+
+#[test]
+fn a_promoted_topic_does_not_count_as_caught_up_if_its_source_cannot_be_read() {
+    script(async |it| {
+        it.promote_orders().await;
+        let status = async || it.operator.status(true).await.expect("it is read");
+        assert!(status().await.is_caught_up());
+
+        it.shared.with(|world| world.transit.latency[OLD] = TIMEOUT);
+
+        assert!(!status().await.is_caught_up());
+    });
+}

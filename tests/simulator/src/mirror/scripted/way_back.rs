@@ -205,3 +205,23 @@ fn a_mirror_that_has_not_noticed_a_promotion_does_not_prevent_the_failback() {
         it.operator.reverse(&[]).await.expect("it was planned");
     });
 }
+
+#[test]
+fn a_running_backup_continues_once_its_restored_topic_is_reversed() {
+    script(async |it| {
+        let backup = it.operator.with(|it| it.keep = true);
+        it.write(OLD, ORDERS, 3).await;
+        assert_eq!(it.try_copy(&backup).await, Ok(()));
+        let _mirror = backup.supervise(false);
+        it.admin(OLD).delete(ORDERS).await;
+        let restore = Operator::new(&it.shared, FAILBACK);
+        assert_eq!(it.try_copy(&restore).await, Ok(()));
+        it.until_reported("deleted and created again").await;
+        restore.promote(&[]).await.expect("it is complete");
+
+        restore.reverse(&[]).await.expect("it was planned");
+
+        it.until(async || it.status_of(ORDERS, false).await.lag == Some(0))
+            .await;
+    });
+}
