@@ -76,8 +76,12 @@ fn offsets_follow_the_source_until_the_group_has_moved() {
             .expect("it moves");
         assert_eq!(it.offset(NEW).await, 3);
         it.commit(OLD, GROUP, (ORDERS, 5)).await;
-        it.copy().await;
 
+        check_fails(
+            it.try_copy(&it.operator).await,
+            FAILED,
+            "reads on at the source",
+        );
         assert_eq!(it.offset(NEW).await, 3);
     });
 }
