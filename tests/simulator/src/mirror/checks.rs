@@ -10,6 +10,7 @@ use super::ledger::{BRIEF, KEYS, Ledger, Record, RecordId, TopicId, Transaction,
 use super::world::{OLD, Site, World};
 use thalweg_cluster::Uuid;
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader, TimestampType, records};
+use thalweg_wire::mirror::MirrorState;
 
 pub const LOST: &str = "an acknowledged record is lost";
 pub const MISPLACED: &str = "a record is at another offset than was acknowledged";
@@ -43,12 +44,15 @@ impl World {
         self.count_equal_producer_ids(site, &found);
         let deleted = self.ledger.partition(topic, partition).deletion_requested;
         let first_record = found.keys().next().copied().unwrap_or(log.end);
+        let is_copy = self.state(site, name) == Some(MirrorState::Mirroring);
         let due_from = match name {
             // Retention moves the log start past offsets that compaction has emptied.
             KEYS if log.start > deleted => deleted,
             // A mirror append sets a log start beyond the end after its batches have committed. If
-            // its leader fails in between, the emptied log of a standby begins with a gap.
-            _ if self.ledger.forced == Some(site) => log.start.max(deleted.min(first_record)),
+            // its leader fails in between, a standby or a backup begins with a gap.
+            _ if is_copy || self.ledger.forced == Some(site) => {
+                log.start.max(deleted.min(first_record))
+            }
             _ => log.start,
         };
         if log.start > deleted && ![BRIEF, KEYS].contains(&name) {
