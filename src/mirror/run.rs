@@ -14,7 +14,7 @@ use crate::groups::GroupSync;
 use crate::network::{Channel, Network, Side};
 use crate::partitions::{self, Appended, Fetched, Results, for_each};
 use crate::reports::{Reports, TOPICS};
-use crate::state::{self, Change, Key, TopicState};
+use crate::state::{Change, Key, State, TopicState};
 use crate::tasks::{Context, Tasks, some_of};
 use crate::topics::{Round, TopicSync};
 use crate::validate::{Subject, Validated, validate_running};
@@ -45,11 +45,14 @@ enum Event<'a> {
     Validated(Vec<PartitionKey>, Vec<Subject>, Results<Validated>),
     DoubtResolved(PartitionKey, Checkpoint, Result<Vec<i64>, Failure>),
     GapChecked(GapCheck, Result<Outcome, Failure>),
-    Saved(Client<'a>, Save, Result<(), Failure>),
+    Saved(Saver<'a>, Save, Result<(), Failure>),
     Routed(Box<[Client<'a>; 2]>, Result<[Topology; 2], Failure>),
     Topics(Box<TopicSync<'a>>, Result<Round, Failure>),
     Groups(Box<GroupSync<'a>>, Result<Vec<Failure>, Failure>),
 }
+
+/// The connection that stores checkpoints, and those that it has read.
+type Saver<'a> = (Client<'a>, Box<State>);
 
 /// The state of a task that repeats, while it is not running.
 struct Repeating<T> {
@@ -71,7 +74,7 @@ struct Run<'a> {
     routing: Repeating<Box<[Client<'a>; 2]>>,
     topics: Repeating<Box<TopicSync<'a>>>,
     groups: Repeating<Box<GroupSync<'a>>>,
-    saving: Repeating<Client<'a>>,
+    saving: Repeating<Saver<'a>>,
     /// When the partitions are next searched for rare work, which takes time with many of them.
     scan_at: Ticks,
     report_at: Ticks,
@@ -164,7 +167,7 @@ impl<'a> Run<'a> {
             routing: Repeating::new(Some(Box::new(routing))),
             topics: Repeating::new(None),
             groups,
-            saving: Repeating::new(Some(client(Side::Target))),
+            saving: Repeating::new(Some((client(Side::Target), Box::default()))),
             scan_at: Ticks(0),
             report_at: Ticks(0),
             reports: Reports::new(context),
@@ -274,14 +277,14 @@ impl<'a> Run<'a> {
             });
         }
         let is_urgent = self.saving.idle.is_some() && self.copier.needs_save();
-        if let Some(mut client) =
+        if let Some((mut client, mut state)) =
             self.saving
                 .take(now, is_urgent.then_some(Span(retry.0 / 10)), wake)
         {
             let save = self.plan_save(false);
             self.tasks.spawn(Task::Save, async move {
-                let result = state::write(&mut client, &save.changes).await;
-                Event::Saved(client, save, result)
+                let result = state.save(&mut client, &save.changes).await;
+                Event::Saved((client, state), save, result)
             });
         }
     }
@@ -347,14 +350,14 @@ impl<'a> Run<'a> {
                 copier.on_gap_checked(&check, result, now);
                 self.scan_at = now;
             }
-            Event::Saved(client, mut save, result) => {
+            Event::Saved(saver, mut save, result) => {
                 self.reports
                     .failure("storing checkpoints", result.as_ref().err());
                 if result.is_ok() {
                     self.reports.stored = save.errors.take().or(self.reports.stored.take());
                     copier.on_saved(save);
                 }
-                self.saving.put(client, now, timing.checkpoint);
+                self.saving.put(saver, now, timing.checkpoint);
             }
             Event::Routed(clients, result) => {
                 self.reports
@@ -433,7 +436,8 @@ impl<'a> Run<'a> {
         self.tasks = Tasks::new();
         let save = self.plan_save(true);
         let mut client = Client::new(context.with_timeout(context.timing.metadata), Side::Target);
-        if let Err(failure) = state::write(&mut client, &save.changes).await {
+        let mut state = self.saving.idle.take().map(|it| it.1).unwrap_or_default();
+        if let Err(failure) = state.save(&mut client, &save.changes).await {
             let message = format!("{}; the next run continues all the same", failure.message);
             context.net.notify(Notice::Error(message));
         }

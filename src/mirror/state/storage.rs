@@ -5,6 +5,7 @@ use uuid::Uuid;
 
 use super::{CHECKPOINT_PARTITION, Change, Key, Parts, STATE_TOPIC, State, json};
 use crate::batches::Reader;
+use crate::checkpoint::Checkpoint;
 use crate::client::{Client, Route};
 use crate::configs::{Configs, NewTopic, create_topics};
 use crate::partitions::{Appended, Bound, append_to_leaders, offset_of};
@@ -94,7 +95,7 @@ impl State {
     ) -> Result<(), Failure> {
         assert!(
             changes.iter().all(|it| it.partition() == 0),
-            "a checkpoint has one writer"
+            "checkpoints are stored by `save`"
         );
         let (context, mut rest) = (client.context, &changes[..]);
         while !rest.is_empty() {
@@ -142,6 +143,71 @@ impl State {
             }
         }
         Err(Failure::try_again("another process has changed it"))
+    }
+
+    /// Stores the changes of `run`, but no checkpoint in place of one with a newer leader epoch.
+    /// A mirror that was suspended or cut off would otherwise remove the proof for the batches that
+    /// its successor has copied. This state serves only to read the checkpoints of others.
+    pub async fn save(
+        &mut self,
+        client: &mut Client<'_>,
+        changes: &[Change],
+    ) -> Result<(), Failure> {
+        let is_checkpoint = |it: &Change| it.partition() == CHECKPOINT_PARTITION;
+        let (mut checkpoints, others): (Vec<_>, Vec<_>) =
+            changes.iter().cloned().partition(is_checkpoint);
+        while !checkpoints.is_empty() {
+            let (context, topology) = (client.context, client.topology_of(&[STATE_TOPIC]).await?);
+            let route = topology.route(STATE_TOPIC, CHECKPOINT_PARTITION);
+            let saved = async { self.save_batch(context, &route?, &mut checkpoints).await };
+            let saved = saved.await.inspect_err(|_| client.switch_broker());
+            saved.map_err(|it| about(STORING, it))?;
+        }
+        write(client, &others).await
+    }
+
+    /// Appends the first checkpoints directly after those that were read, and removes them.
+    async fn save_batch(
+        &mut self,
+        context: Context<'_>,
+        route: &Route,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Failure> {
+        let (index, topic_id) = (route.index as usize, route.topic_id);
+        let mut end = offset_of(&context, route, Bound::HighWatermark).await?;
+        for _ in 0..WRITE_ATTEMPTS {
+            if topic_id != self.topic_id || end < self.offsets[index] {
+                *self = Self {
+                    topic_id,
+                    ..Self::default()
+                };
+            }
+            self.read_until(context, route, end, |_| {}).await?;
+            changes.retain(|it| !self.has_newer_checkpoint(it));
+            if changes.is_empty() {
+                return Ok(());
+            }
+            let (batch, count) = first_batch(changes, context.net.wall_ms());
+            match append_at(&context, route, self.offsets[index], &batch).await? {
+                Ok(end) => {
+                    self.offsets[index] = end;
+                    changes.drain(..count);
+                    return Ok(());
+                }
+                Err(actual) => end = actual,
+            }
+        }
+        Err(Failure::try_again("other writers were faster"))
+    }
+
+    fn has_newer_checkpoint(&self, change: &Change) -> bool {
+        let (Key::Checkpoint(id, index), Some(value)) = (&change.key, &change.value) else {
+            return false;
+        };
+        self.checkpoints.get(&(*id, *index)).is_some_and(|stored| {
+            serde_json::from_slice(value)
+                .is_ok_and(|it: Checkpoint| it.leader_epoch < stored.leader_epoch)
+        })
     }
 }
 

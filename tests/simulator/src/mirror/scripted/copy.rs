@@ -3,11 +3,14 @@
 use super::super::ledger::UNCLEAN;
 use super::super::world::{FAILBACK, Route};
 use super::*;
+use crate::clients::copied::{append_of, outcome};
 use crate::cluster::random::faults::restart;
 use crate::cluster::random::features::Feature;
 use thalweg_base::ShardId;
 use thalweg_base::failure::{FAILED, TRY_AGAIN, USAGE};
 use thalweg_mirror::{STATE_TOPIC, TopicState};
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
+use thalweg_wire::mirror::MirrorAppend;
 
 impl Script {
     /// Runs the mirror, which must stop `topic` with a message that contains `text`.
@@ -485,5 +488,47 @@ fn a_suspended_mirror_accepts_what_another_has_copied_from_a_later_leader() {
         it.shared.within(Span::seconds(10), first).await;
 
         assert_eq!(it.operator.difference(KEYS).await, None);
+    });
+}
+
+#[test]
+fn a_mirror_does_not_replace_the_checkpoint_that_another_has_stored_for_a_newer_leader() {
+    script(async |it| {
+        it.copy_orders().await;
+        let _mirror = it.operator.supervise(false);
+        let status = async || it.status_of(ORDERS, false).await;
+        it.until(async || status().await.lag == Some(0)).await;
+        let read = async || {
+            it.client(NEW)
+                .read_log(STATE_TOPIC, 1)
+                .await
+                .expect("it exists")
+        };
+        let (id, end) = (
+            it.shared
+                .with(|world| world.topic(NEW, ORDERS).map(|it| it.id)),
+            read().await.end,
+        );
+        let key = format!(r#"{{"checkpoint":["{}",0]}}"#, id.expect("it exists"));
+        let value = r#"{"offset":3,"leader_epoch":99,"has_gap":false,"has_begun":true,
+            "source_end":3}"#;
+        let batch = BatchBuilder::new().base_offset(end).record(NewRecord {
+            timestamp: 1,
+            key: Some(key.as_bytes()),
+            value: Some(value.as_bytes()),
+            headers: &[],
+        });
+        let mut request = append_of(STATE_TOPIC, MirrorAppend::new(end, -1), &[batch.build()]);
+        request.topic_data[0].partition_data[0].index = 1;
+        let response = it.client(NEW).call(None, &request, 9).await;
+        assert_eq!(response.map(|it| outcome(&it).0), Some(0));
+
+        it.write(OLD, ORDERS, 1).await;
+        it.until(async || it.log(NEW, ORDERS).await.end == 4).await;
+        let copied_ms = it.shared.with(|world| world.wall_ms());
+        it.until(async || status().await.reported_ms > Some(copied_ms))
+            .await;
+
+        assert_eq!(read().await.end, end + 1);
     });
 }
