@@ -1,6 +1,6 @@
 //! Checks what the commands say: a lag of 0, equal sides, and the reason why a topic is stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::difference;
 use super::client::{Client, Log};
@@ -9,6 +9,7 @@ use super::operator::{Operator, names};
 use super::world::{OLD, Site, World};
 use thalweg_base::Span;
 use thalweg_mirror::{Status, TopicState};
+use thalweg_wire::batch::records;
 use thalweg_wire::mirror::MirrorState;
 
 const WRONG_LAG: &str = "status shows a lag of 0 for a copy that lacks records";
@@ -192,6 +193,36 @@ impl Operator {
             }
         }
         None
+    }
+
+    /// Returns whether the source has a record that the copy lacks below its end.
+    pub async fn lacks_records(&self, name: &str) -> Option<bool> {
+        let records_from = |log: &Log, start| {
+            let records = log
+                .batches
+                .iter()
+                .flat_map(|it| records(&it.1, 64 << 20).into_iter().flatten());
+            BTreeSet::from_iter(
+                records
+                    .flatten()
+                    .map(|it| it.offset)
+                    .filter(|it| *it >= start),
+            )
+        };
+        for partition in 0..self
+            .shared
+            .with(|it| it.partition_count(self.route.from, name))
+        {
+            let [source, target] = self.read_both(name, partition).await?;
+            let copied = records_from(&target, 0);
+            if records_from(&source, source.start)
+                .range(..target.end)
+                .any(|it| !copied.contains(it))
+            {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 
     /// Compares what `status` and `verify` say with the logs, while nothing changes them.

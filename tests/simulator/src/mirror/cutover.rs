@@ -10,6 +10,7 @@ use super::plan::Ending;
 use super::run::{GROUPS, Run};
 use super::world::{FAILBACK, NEW, OLD, Site, Task, World};
 use thalweg_base::Span;
+use thalweg_base::failure::Failure;
 use thalweg_mirror::Promoted;
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
@@ -72,13 +73,7 @@ impl Run {
             shared.count(MOVED_EARLY);
             self.producers = workload.start(&shared);
         }
-        let promote = async || {
-            let result = operator.promote(topics).await;
-            if result.as_ref().is_err_and(|it| !it.is_retriable()) {
-                operator.attend().await;
-            }
-            result
-        };
+        let promote = async || promote_or_follow_advice(operator, topics).await;
         let promoted = operator.repeat("promote fails", promote).await?;
         if !is_early {
             self.producers = workload.start(&shared);
@@ -162,6 +157,22 @@ impl Run {
         shared.count(COPIED_BACK);
         Some(())
     }
+}
+
+async fn promote_or_follow_advice(
+    operator: &Operator,
+    topics: &[String],
+) -> Result<Vec<Promoted>, Failure> {
+    let result = operator.promote(topics).await;
+    if let Some(failure) = result.as_ref().err().filter(|it| !it.is_retriable()) {
+        operator.attend().await;
+        // In a failback, the old source may have compacted more than its copy ever did.
+        let is_compacted = failure.message.contains("cleanup.policy changed");
+        if is_compacted && operator.lacks_records(KEYS).await == Some(true) {
+            operator.restart(KEYS, true).await.ok();
+        }
+    }
+    result
 }
 
 /// Starts a task that stops a group's member, moves the group, and runs a member on the target.

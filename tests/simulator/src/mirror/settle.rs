@@ -1,10 +1,8 @@
 //! Waits until the copies of a healed run have caught up, and compares them with their sources.
 
-use std::collections::BTreeSet;
-
 use super::access;
 use super::checks::LOST;
-use super::client::{Client, Log};
+use super::client::Client;
 use super::consumers::committed_offsets;
 use super::ledger::{BRIEF, KEYS, ORDERS, UNCLEAN};
 use super::operator::names;
@@ -13,7 +11,6 @@ use super::world::{NEW, OLD, TIMEOUT, World};
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_mirror::TopicState;
-use thalweg_wire::batch::records;
 
 pub const REFUSED_COMPACTED: &str = "check: promote refused a copy that had compacted too much";
 pub const BACKUP_KEEPS: &str = "check: a backup has records that the source has deleted";
@@ -117,31 +114,19 @@ impl Run {
             (false, true) => return Err("cleanup.policy has not followed".to_owned()),
             (false, false) => {}
         }
-        let records_from = |log: &Log, start| {
-            let records = log
-                .batches
-                .iter()
-                .flat_map(|it| records(&it.1, 64 << 20).into_iter().flatten());
-            BTreeSet::from_iter(
-                records
-                    .flatten()
-                    .map(|it| it.offset)
-                    .filter(|it| *it >= start),
-            )
-        };
-        for partition in 0..shared.with(|world| world.partition_count(OLD, KEYS)) {
-            let logs = operator.read_both(KEYS, partition).await;
-            let [source, target] = logs.ok_or("a topic is missing")?;
-            if !records_from(&source, source.start).is_subset(&records_from(&target, 0)) {
-                match operator.promote(&names(&[KEYS])).await {
-                    Ok(_) => shared.violate(LOST, "a copy that lacks records was promoted"),
-                    Err(_) => shared.count(REFUSED_COMPACTED),
-                }
-                operator.restart(KEYS, true).await.ok();
-                return Err(format!("{KEYS}-{partition} lacks records"));
-            }
+        if !operator
+            .lacks_records(KEYS)
+            .await
+            .ok_or("a topic is missing")?
+        {
+            return Ok(());
         }
-        Ok(())
+        match operator.promote(&names(&[KEYS])).await {
+            Ok(_) => shared.violate(LOST, "a copy that lacks records was promoted"),
+            Err(_) => shared.count(REFUSED_COMPACTED),
+        }
+        operator.restart(KEYS, true).await.ok();
+        Err(format!("{KEYS} lacks records"))
     }
 
     fn compare_starts_and_configs(&self, world: &mut World, name: &str) -> Result<(), String> {
