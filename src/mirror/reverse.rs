@@ -115,7 +115,8 @@ async fn follow_groups(
 /// If they counted as the source's own, a revoked one would return at the next switch.
 fn follow_grants(situation: &Situation, topics: &[Arc<str>], now_ms: i64) -> Vec<Change> {
     let [old, new] = [&situation.source, &situation.target].map(|it| &it.topology.cluster_id);
-    let are_all_promoted = situation.unpromoted_count() == 0;
+    // The applications of any other topic may depend on a shared grant.
+    let are_all_promoted = situation.unpromoted_count() == 0 && situation.uncopied().is_empty();
     let copied = situation.state.grants.keys().filter(|it| it.0 == *old);
     let followed = copied
         .map(|it| &it.1)

@@ -360,3 +360,25 @@ fn after_reverse_the_original_acls_and_quotas_follow_their_copies() {
         );
     });
 }
+
+#[test]
+fn reverse_leaves_a_shared_acl_to_a_source_that_has_other_topics() {
+    script_with_logins(async |it| {
+        let acl = allow("ann", Operation::Read.on_group("g"));
+        it.send(OLD, &create_acl(&acl), 3).await;
+        it.promote_orders().await;
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        it.operator.reverse(&[]).await.expect("it was planned");
+
+        it.send(NEW, &delete_acl(&acl), 3).await;
+        assert_eq!(
+            it.try_copy(&Operator::new(&it.shared, FAILBACK)).await,
+            Ok(())
+        );
+
+        assert_eq!(
+            principals(&mut it.client(OLD)).await,
+            Some(["User:ann".to_owned()].into())
+        );
+    });
+}
