@@ -2,6 +2,7 @@
 
 use crate::batches::Reader;
 use crate::checkpoint::Checkpoint;
+use crate::client::Route;
 use crate::compare::{Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::Situation;
@@ -29,19 +30,15 @@ pub async fn check_log_start(
     configs: &Described,
 ) -> Result<Cleanup, Failure> {
     let (first, end) = (survey.source.start, survey.target.start);
-    if first >= end
-        || Reader::new(context, source.clone(), first..end)
-            .next()
-            .await?
-            .is_none()
-    {
+    let mut deleted = Reader::new(context, source.clone(), first..end);
+    deleted.fill().await?;
+    if deleted.peek().is_none() {
         return Ok(Cleanup::Equal);
     }
-    if let Some(retention_ms) = configs.retention("retention.ms") {
-        let retained = Bound::Timestamp(context.net.wall_ms() - retention_ms + 1);
-        if offset_of(&context, source, retained).await? >= end {
-            return Ok(Cleanup::Expired);
-        }
+    if let Some(retention_ms) = configs.retention("retention.ms")
+        && has_expired(context, source, deleted, retention_ms).await?
+    {
+        return Ok(Cleanup::Expired);
     }
     // Retention leaves at least the limit.
     if let Some(limit) = configs.retention("retention.bytes")
@@ -70,6 +67,27 @@ pub async fn check_log_start(
         source.topic,
         source.index
     )))
+}
+
+/// Returns whether all batches of a range that begins at the log start have expired.
+async fn has_expired(
+    context: Context<'_>,
+    route: &Route,
+    mut range: Reader<'_>,
+    retention_ms: i64,
+) -> Result<bool, Failure> {
+    let retained_ms = context.net.wall_ms() - retention_ms + 1;
+    let first_retained = offset_of(&context, route, Bound::Timestamp(retained_ms)).await?;
+    if first_retained >= 0 {
+        return Ok(first_retained >= range.end);
+    }
+    // Kafka searches one segment, and finds nothing if its only match is below the log start.
+    while let Some(batch) = range.next().await? {
+        if batch.header.max_timestamp >= retained_ms {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Compares a partition that may have missed a tombstone, or compacted what the source now keeps.

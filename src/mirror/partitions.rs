@@ -36,7 +36,7 @@ pub enum Bound {
     LogStart,
     HighWatermark,
     LastStable,
-    /// The first record with this timestamp or a later one, or `i64::MAX` if there is none.
+    /// The first record with this timestamp or a later one, or -1 if the leader finds none.
     Timestamp(i64),
 }
 
@@ -162,8 +162,7 @@ pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound)
                 format_args!("listing the offsets of {route}"),
             )?;
             Some(found.offset)
-                .filter(|it| *it >= 0)
-                .or(matches!(bound, Bound::Timestamp(_)).then_some(i64::MAX))
+                .filter(|it| *it >= 0 || matches!(bound, Bound::Timestamp(_)))
                 .ok_or_else(|| omitted(route))
         });
         Ok(results.collect())
