@@ -174,12 +174,11 @@ async fn read_unmoved<'a>(
         // The group may have gone on here since it was moved.
         let (_, present) = read_destination(to, group).await?;
         offsets.retain(|key, it| {
-            let has_changed =
-                || state.moved_offset(name, topics[&key.0].id, key.1) != Some(it.offset);
-            !has_moved(&key.0)
-                || present
-                    .get(key)
-                    .is_none_or(|there| there.offset < it.offset && has_changed())
+            let Some(there) = present.get(key).filter(|_| has_moved(&key.0)) else {
+                return true;
+            };
+            let moved = state.moved_offset(name, topics[&key.0].id, key.1);
+            moved.map_or(there.offset < it.offset, |moved| moved != it.offset)
         });
         let is_left = |topic: &str| match options.only_mirrored {
             true => situation.has_copy(topic),
@@ -246,7 +245,7 @@ async fn switch(
         let moved = offsets
             .iter()
             .map(|((topic, index), it)| (topics[topic].id, *index, it.offset));
-        vec![situation.state.move_group(name, moved)]
+        vec![situation.state.move_group(name, moved, true)]
     };
     if !offsets.is_empty() {
         check_no_members(&group)?;

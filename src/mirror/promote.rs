@@ -369,7 +369,9 @@ async fn add_group_notes(
                     .get(group)
                     .and_then(|all| Some(all.get(key)?.offset));
                 let moved = present.and(situation.state.moved_offset(name, id, key.1));
-                if present > Some(it.offset) && has_moved != Some(true) {
+                if present > Some(it.offset)
+                    && !situation.state.has_moved_at(name, id, key.1, it.offset)
+                {
                     further.insert(name);
                 } else if has_moved.is_none() || present.max(moved) < Some(it.offset) {
                     unmoved.insert(name);
@@ -380,8 +382,8 @@ async fn add_group_notes(
             [unmoved, further].map(|names| some_of(names.into_iter().map(|it| Quoted(it))));
         topic.notes.extend((!further.is_empty()).then(|| {
             format!(
-                "these groups are further on the target without `thalweg mirror move-group`, so \
-                 consumers that come from the source would skip records: {further}"
+                "these groups are further on the target, so consumers that come from the source \
+                 would skip records: {further}"
             )
         }));
         topic.notes.extend((!unmoved.is_empty()).then(|| {

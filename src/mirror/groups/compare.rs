@@ -84,12 +84,9 @@ fn judge(
                     (&mut verdict.differences, "would skip records")
                 }
                 (false, false)
-                    if copied > Some(last) && state.has_moved(group, copy.id) != Some(true) =>
+                    if copied > Some(last) && !state.has_moved_at(group, copy.id, *index, last) =>
                 {
-                    (
-                        &mut verdict.notes,
-                        "is further on the target without `move-group`",
-                    )
+                    (&mut verdict.notes, "is further on the target")
                 }
                 (false, _) => {
                     verdict.equal += u64::from(is_followed);

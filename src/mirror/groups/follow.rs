@@ -217,9 +217,11 @@ impl<'a> GroupSync<'a> {
             let unmoved = vec![Change::remove(Key::MovedGroup(name.clone()))];
             return self.state.write(&mut self.target, unmoved).await;
         }
-        let reads_on = may_read_on && further(&moved, &present).next().is_some();
+        let position = |key: &(Arc<str>, i32)| (limits[&key.0].0, key.1, offsets[key].offset);
+        let reads_on = self.has_continued(name, moved.keys().map(position))
+            || source.has_members && further(&moved, &present).next().is_some();
         present.retain(|key, _| wanted.contains_key(key));
-        let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
+        let positions = wanted.keys().map(position);
         if is_deleted || further(&present, &offsets).next().is_some() {
             // The group may have moved, or had a member, since this round began.
             self.update_state().await?;
@@ -228,7 +230,7 @@ impl<'a> GroupSync<'a> {
         }
         let is_followed = match wanted.is_empty() {
             true => is_unused,
-            false => self.claim(&group, &present, ids).await?,
+            false => self.claim(&group, &present, positions).await?,
         };
         if is_followed {
             self.check_no_rewind(&group, &present, &offsets)?;
@@ -249,9 +251,22 @@ impl<'a> GroupSync<'a> {
             .partition(|((topic, _), _)| state.has_moved(name, limits[topic].0).is_none());
         moved.retain(|key @ (topic, index), _| {
             group.has_members
-                || state.moved_offset(name, limits[topic].0, *index) != Some(offsets[key].offset)
+                || !state.has_moved_at(name, limits[topic].0, *index, offsets[key].offset)
         });
         (wanted, moved)
+    }
+
+    /// Returns whether a moved group has got further on the source since it moved.
+    fn has_continued(
+        &self,
+        name: &str,
+        mut positions: impl Iterator<Item = (Uuid, i32, i64)>,
+    ) -> bool {
+        positions.any(|(id, index, offset)| {
+            self.state
+                .moved_offset(name, id, index)
+                .is_some_and(|it| it < offset)
+        })
     }
 
     /// Fails if the target has an offset beyond the source's that consumers may have committed.
@@ -282,25 +297,29 @@ impl<'a> GroupSync<'a> {
     }
 
     /// Notes that a group of the target follows the source, and returns true. If consumers use it
-    /// there, notes instead that it has moved in the copies `ids`.
+    /// there, notes instead that it has moved at the source's `positions`.
     async fn claim(
         &mut self,
         group: &Group,
         present: &Offsets,
-        ids: impl Iterator<Item = Uuid> + Clone,
+        positions: impl Iterator<Item = (Uuid, i32, i64)> + Clone,
     ) -> Result<bool, Failure> {
         let (name, has_returned) = (&group.name, group.had_members);
         if is_used_on_target(group, present, self.state.copied_groups.get(name)) {
             // Another mirror may have committed these offsets. It has noted that beforehand.
             self.update_state().await?;
         }
-        let has_moved = |state: &State| ids.clone().any(|id| state.has_moved(name, id).is_some());
+        let has_moved = |state: &State| {
+            positions
+                .clone()
+                .any(|it| state.has_moved(name, it.0).is_some())
+        };
         if has_moved(&self.state) {
             return Ok(false);
         }
         let copied = self.state.copied_groups.get(name);
         if is_used_on_target(group, present, copied) {
-            let moved = self.state.use_group(name, ids);
+            let moved = self.state.move_group(name, positions, false);
             self.state.write(&mut self.target, vec![moved]).await?;
             let name = Quoted(name);
             let message = format!("the group {name} is used on the target, and no longer copied");

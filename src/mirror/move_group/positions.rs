@@ -108,10 +108,13 @@ async fn log_starts(context: Context<'_>, pair: &Pair) -> Result<[i64; 2], Failu
     Ok([start_of(&pair.source).await?, start_of(&pair.target).await?])
 }
 
-/// Returns whether both sides have the same batch before `offset`, and so diverge only later.
+/// Returns whether the source has no batch before `offset`, or the same one as the target.
 async fn is_equal_before(context: Context<'_>, pair: &Pair, offset: i64) -> Result<bool, Failure> {
-    if offset == 0 || offset > offset_of(&context, &pair.source, Bound::HighWatermark).await? {
-        return Ok(offset == 0);
+    if offset <= offset_of(&context, &pair.source, Bound::LogStart).await? {
+        return Ok(true);
+    }
+    if offset > offset_of(&context, &pair.source, Bound::HighWatermark).await? {
+        return Ok(false);
     }
     let mut comparison = Comparison::for_truncation();
     comparison

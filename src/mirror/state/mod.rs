@@ -127,7 +127,7 @@ pub struct MovedGroup {
     /// The copies in which the group's offsets no longer follow the source. The value is true if
     /// `move_group` has committed them, and false if the group was found in use on the target.
     pub topics: BTreeMap<Uuid, bool>,
-    /// The offsets that `move_group` has committed, by copy and partition. They tell a reset on
+    /// The source's offsets at the time of the move, by copy and partition. They tell a reset on
     /// the target from consumers that have continued on the source.
     #[serde(default)]
     pub offsets: BTreeMap<Uuid, BTreeMap<i32, i64>>,
@@ -238,7 +238,7 @@ impl State {
         self.moved_groups.get(group)?.topics.get(&id).copied()
     }
 
-    /// Returns the offset with which `move_group` has moved a group in a partition of a copy.
+    /// Returns the offset that a group had on the source when it moved in a partition of a copy.
     pub fn moved_offset(&self, group: &str, id: Uuid, index: i32) -> Option<i64> {
         self.moved_groups
             .get(group)?
@@ -248,11 +248,10 @@ impl State {
             .copied()
     }
 
-    /// Returns the change which notes that consumers use a group in these copies too.
-    pub fn use_group(&self, group: &str, ids: impl Iterator<Item = Uuid>) -> Change {
-        let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
-        ids.for_each(|id| _ = moved.topics.entry(id).or_default());
-        Change::set(Key::MovedGroup(group.to_owned()), &moved)
+    /// Returns whether `move_group` has moved a group with the offset that the source has now.
+    pub fn has_moved_at(&self, group: &str, id: Uuid, index: i32, offset: i64) -> bool {
+        self.has_moved(group, id) == Some(true)
+            && self.moved_offset(group, id, index) == Some(offset)
     }
 
     /// Returns the change which notes that a group has moved with these offsets too.
@@ -260,10 +259,11 @@ impl State {
         &self,
         group: &str,
         offsets: impl Iterator<Item = (Uuid, i32, i64)>,
+        is_exact: bool,
     ) -> Change {
         let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
         for (id, index, offset) in offsets {
-            moved.topics.insert(id, true);
+            *moved.topics.entry(id).or_default() |= is_exact;
             moved.offsets.entry(id).or_default().insert(index, offset);
         }
         Change::set(Key::MovedGroup(group.to_owned()), &moved)

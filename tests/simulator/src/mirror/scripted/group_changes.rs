@@ -95,12 +95,16 @@ fn a_group_without_members_that_was_tried_on_the_target_is_reported_and_can_foll
         it.copy_orders().await;
         it.commit(NEW, GROUP, (ORDERS, 1)).await;
         it.commit(OLD, GROUP, (ORDERS, 2)).await;
+        // A lower offset on the target is no error while the source's stays the same.
+        it.copy().await;
+        it.copy().await;
+        it.commit(OLD, GROUP, (ORDERS, 3)).await;
         let _mirror = it.operator.supervise(false);
         it.until_reported("reads on at the source").await;
 
         it.delete_group(NEW).await;
 
-        it.until(async || it.offset(NEW).await == 2).await;
+        it.until(async || it.offset(NEW).await == 3).await;
     });
 }
 
@@ -132,5 +136,29 @@ fn a_share_group_is_not_copied_into_a_consumer_group_of_its_name() {
         check_fails(it.try_copy(&it.operator).await, FAILED, "of another kind");
         let verified = it.operator.verify(&[]).await.expect("it is read");
         check_has(&verified.groups.unverified, "is not copied yet");
+    });
+}
+
+#[test]
+fn a_group_that_has_continued_on_both_sides_after_its_move_is_reported_and_does_not_move() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.copy_orders().await;
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+
+        check_fails(
+            it.try_copy(&it.operator).await,
+            FAILED,
+            "reads on at the source",
+        );
+        it.check_not_moved(FAILED, "is further there").await;
+        let promoted = it.promote(ORDERS).await.expect("it is complete");
+        check_has(&promoted[0].notes, "would skip records");
     });
 }
