@@ -203,12 +203,18 @@ impl TopicStatus {
 
 /// Sets the lag of the topics whose partitions are all known to continue the source.
 async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [TopicStatus]) {
+    let is_wrong_source = situation.names_or_all(&[]).is_empty();
     let mut promoted = Vec::new();
     for topic in topics
         .iter_mut()
         .filter(|it| it.state == TopicState::Promoted)
     {
-        topic.reason = situation.copy(&topic.name).err().map(|it| it.message);
+        match situation.copy(&topic.name) {
+            Ok(_) => topic.reason = None,
+            Err(failure) if is_wrong_source => topic.reason = Some(failure.message),
+            // The copy of a further cluster keeps what its own mirror has reported.
+            Err(_) => {}
+        }
         promoted.push(topic.name.clone());
     }
     let views = [&situation.source, &situation.target];
