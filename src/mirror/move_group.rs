@@ -13,7 +13,7 @@ use crate::groups::{
     list_groups, may_be_used,
 };
 use crate::network::{Network, Side, time_left};
-use crate::state::{self, Change, CopiedGroup, Key, Promotion};
+use crate::state::{self, Change, CopiedGroup, Key};
 use crate::tasks::{about, some_of};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Span, Ticks};
@@ -268,18 +268,15 @@ fn unstarted_partitions(situation: &Situation, present: &Offsets, offsets: &Offs
     some_of(keys.map(|(topic, index)| format!("{topic}:{index}")))
 }
 
-fn promotion_of<'a>(situation: &'a Situation, topic: &str) -> Option<&'a Promotion> {
-    situation
-        .state
-        .promotions
-        .get(&situation.target.topology.topics[topic].id)
-}
-
 /// Fails if a group of the target has only copied offsets, which may be outdated.
 fn check_has_moved(situation: &Situation, group: &Group, offsets: &Offsets) -> Result<(), Failure> {
     let (state, name) = (&situation.state, &group.name);
     let has_read_new_records = offsets.iter().any(|((topic, index), committed)| {
-        promotion_of(situation, topic).is_some_and(|it| committed.offset > it.end_of(*index))
+        let id = situation.target.topology.topics[topic].id;
+        state
+            .promotions
+            .get(&id)
+            .is_some_and(|it| committed.offset > it.end_of(*index))
     });
     let is_used = may_be_used(group, offsets, state.copied_groups.get(name));
     match state.moved_groups.contains_key(name) || is_used || has_read_new_records {
@@ -297,14 +294,12 @@ fn check_no_rewind(
     present: &Offsets,
     offsets: &Offsets,
 ) -> Result<(), Failure> {
-    let is_used = may_be_used(
-        group,
-        present,
-        situation.state.copied_groups.get(&group.name),
-    );
+    let (state, topics) = (&situation.state, &situation.target.topology.topics);
+    let is_used = may_be_used(group, present, state.copied_groups.get(&group.name));
     // A consumer without membership and leader epochs leaves no trace but its offsets.
-    let is_promoted = |topic| promotion_of(situation, topic).is_some();
-    match further(present, offsets).find(|((topic, _), _)| is_used || is_promoted(topic)) {
+    let has_moved =
+        |id| state.has_moved(&group.name, id).is_some() || state.promotions.contains_key(&id);
+    match further(present, offsets).find(|((topic, _), _)| is_used || has_moved(topics[topic].id)) {
         Some(((topic, index), offset)) => Err(Failure::failed(format!(
             "it may have been used on the target, and is further there: at offset {offset} of \
              {topic}:{index}. To continue at the source's offsets, first delete it on the target \

@@ -200,11 +200,8 @@ impl<'a> GroupSync<'a> {
         let is_deleted = !wanted.is_empty()
             && !is_listed(listed, &group)
             && self.state.copied_groups.contains_key(name);
-        let is_unchanged = self.copied.get(name) == Some(&wanted)
-            && !group.has_members
-            && !is_deleted
-            && !self.rounds.is_multiple_of(RECHECK_ROUNDS);
-        if is_unchanged && !may_read_on {
+        let is_due = group.has_members || is_deleted || self.rounds.is_multiple_of(RECHECK_ROUNDS);
+        if self.copied.get(name) == Some(&wanted) && !is_due && !may_read_on {
             return Ok(());
         }
         let mut present = Offsets::new();
