@@ -196,6 +196,12 @@ impl Admin {
     /// Stops the follower of `UNCLEAN`, waits for `meanwhile`, and makes it the leader.
     pub async fn lose_records(&mut self, meanwhile: impl Future<Output = ()>) -> Option<()> {
         let shared = self.shared.clone();
+        if shared.with(|world| world.ledger.named(UNCLEAN).had_election) {
+            let log = self.client.read_log(UNCLEAN, 0).await?;
+            shared.with(|it| {
+                it.ledger.named(UNCLEAN).had_loss = it.has_lost_served((UNCLEAN, 0), &log)
+            });
+        }
         let leader = shared.with(|world| world.leader(OLD, UNCLEAN, 0))?;
         let follower = shared.with(|world| {
             let metadata = &world.sims[OLD].metadata;

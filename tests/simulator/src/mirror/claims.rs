@@ -92,7 +92,7 @@ impl World {
     }
 
     /// Returns whether the source has lost a batch that it had sent to a mirror.
-    fn has_lost_served(&mut self, (name, partition): (&str, i32), source: &Log) -> bool {
+    pub fn has_lost_served(&mut self, (name, partition): (&str, i32), source: &Log) -> bool {
         let served = self.transit.served.get(&(name.to_owned(), partition));
         let present = source
             .batches
@@ -108,7 +108,7 @@ impl World {
             .partitions
             .get(&partition)
             .map_or(0, |it| it.deletion_requested);
-        topic.had_election && (is_lost || deleted > source.start)
+        topic.had_election && (topic.had_loss || is_lost || deleted > source.start)
     }
 
     /// Returns the event for a reason to stop, if its cause is found in this partition.

@@ -167,8 +167,15 @@ async fn promote_or_follow_advice(
     if let Some(failure) = result.as_ref().err().filter(|it| !it.is_retriable()) {
         operator.attend().await;
         // In a failback, the old source may have compacted more than its copy ever did.
-        let is_compacted = failure.message.contains("cleanup.policy changed");
-        if is_compacted && operator.lacks_records(KEYS).await == Some(true) {
+        let keeps_all = |world: &mut World| {
+            world
+                .topic(operator.route.from, KEYS)
+                .is_some_and(|it| !it.config.cleanup.compact)
+        };
+        if failure.message.contains(KEYS)
+            && operator.shared.with(keeps_all)
+            && operator.lacks_records(KEYS).await == Some(true)
+        {
             operator.restart(KEYS, true).await.ok();
         }
     }

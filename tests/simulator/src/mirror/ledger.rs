@@ -41,6 +41,8 @@ pub struct Topic {
     pub partitions: BTreeMap<i32, Partition>,
     /// Whether an unclean election was requested.
     pub had_election: bool,
+    /// Whether it lacked copied records before an election, which may have brought them back.
+    pub had_loss: bool,
     /// For each cluster, the time before which all records that the other cluster acknowledged
     /// must be there. That is when a promotion has made the topic read-only.
     pub complete_before: [Option<Ticks>; 2],
