@@ -101,10 +101,11 @@ pub fn cut(input: Input<'_>) -> Result<Option<Chunk>, InvalidBatch> {
     }))
 }
 
+/// Validation finds this first, unless retention has left the copy no batch to compare.
 fn overlap(batch: &Batch) -> InvalidBatch {
     InvalidBatch {
         offset: batch.start(),
-        reason: "overlaps the batch before it",
+        reason: "overlaps the end of the copy, so the source was truncated or created again",
     }
 }
 

@@ -154,3 +154,13 @@ fn mutated_responses_never_cause_a_panic_or_a_chunk_that_goes_backwards() {
         }
     }
 }
+
+#[test]
+fn a_batch_across_the_end_of_the_copy_is_reported_as_a_truncation() {
+    let across = batch(4, None, &["a=1", "b=2"]);
+
+    let invalid = cut_at(&Checkpoint::at(5, 0), across.bytes, -1).unwrap_err();
+
+    assert_eq!(invalid.offset, 4);
+    assert!(invalid.reason.contains("the source was truncated"));
+}
