@@ -50,3 +50,6 @@ pub fn marker_missed(partition: i32, offset: i64) -> String {
          they were copied, and may have removed the marker of an open transaction"
     )
 }
+
+#[cfg(test)]
+mod tests;

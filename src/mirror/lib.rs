@@ -82,6 +82,4 @@ pub enum Notice {
 }
 
 #[cfg(test)]
-mod compaction_tests;
-#[cfg(test)]
 mod test_batches;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::GapMarker;
 use crate::batches::Batch;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{Input, aborts, cut};
 use crate::compare::{Comparison, Step};
-use crate::gap_marker::GapMarker;
 use crate::keys::KeyShare;
 use crate::test_batches::{batch, compacted, joined, marker};
 use thalweg_base::random::{Random, fuzz_runs};
