@@ -155,8 +155,8 @@ impl Comparison {
     }
 
     pub fn on_step(&mut self, step: &Step) {
-        let is_shared = matches!(&step.batches, [Some(old), Some(new)] if old.equals(new));
-        let is_gap_marker = |it: &mut Batch| !is_shared && GapMarker::of(it).is_some();
+        let is_shared = || matches!(&step.batches, [Some(old), Some(new)] if old.equals(new));
+        let is_gap_marker = |it: &mut Batch| GapMarker::of(it).is_some() && !is_shared();
         let mut copied = step.clone();
         let [_, on_target] = copied
             .batches

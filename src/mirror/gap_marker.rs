@@ -18,6 +18,9 @@ pub enum GapMarker {
 impl GapMarker {
     /// Returns `None` for any batch that the mirror has not written itself.
     pub fn of(batch: &Batch) -> Option<Self> {
+        if !batch.header.is_control() {
+            return None;
+        }
         let epoch = Marker::read(&batch.bytes)?.coordinator_epoch;
         [Self::Last, Self::NotLast]
             .into_iter()
