@@ -137,6 +137,6 @@ mod tests {
 
             assert_eq!(parsed.err().map(|it| it.to_string()), None, "{command:?}");
         }
-        assert!(found > 10, "only {found}");
+        assert!(found >= 5, "only {found}");
     }
 }

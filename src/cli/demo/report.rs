@@ -91,8 +91,8 @@ impl Report {
         self.json[key] = json!(value);
     }
 
-    /// Adds the throughput as a share of the disk's rate. Capped at 100 %, because the short disk
-    /// probe can underestimate.
+    /// Adds the throughput as a share of the disk's rate. It exceeds 100 % if the short disk probe
+    /// underestimated that rate.
     fn share(&mut self, bytes: f64, device: f64) {
         let share = share_reached(bytes, device);
         let text = format!("{:.0} %", 100.0 * share);

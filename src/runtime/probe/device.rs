@@ -69,12 +69,13 @@ impl DeviceFinding {
     }
 }
 
-/// Returns `reached / measured`, capped at 1, since a run on a shared machine can exceed the
-/// measurement.
+/// Returns `reached / measured`, or 0 without a measurement. A share above 1 shows that the
+/// measurement was too low, which a cap would hide.
 pub fn share_reached(reached: f64, measured: f64) -> f64 {
-    match reached.max(measured) {
-        whole if whole > 0.0 => reached / whole,
-        _ => 0.0,
+    if measured > 0.0 {
+        reached / measured
+    } else {
+        0.0
     }
 }
 
@@ -195,9 +196,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_reached_is_capped_at_one() {
+    fn the_share_reached_is_not_capped() {
         assert_eq!(share_reached(420.0, 1_000.0), 0.42);
-        assert_eq!(share_reached(1_330.0, 1_000.0), 1.0);
+        assert_eq!(share_reached(1_330.0, 1_000.0), 1.33);
         assert_eq!(share_reached(0.0, 0.0), 0.0);
     }
 
