@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use thalweg::client::Connector;
+use thalweg_client::Connector;
 
 /// A resolved address, and the name that the broker's certificate must have.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! The command line.
 
-use std::path::PathBuf;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory, Parser, Subcommand};
-use thalweg::cli::manual::{Shell, print_completions, write_pages};
+use clap_complete::Shell;
 
 use crate::brokers;
 use crate::failure::Failure;
@@ -18,9 +19,12 @@ use crate::smoke::SmokeArguments;
 use crate::sweep::SweepArguments;
 use crate::versus::VersusArguments;
 
+/// The version, with the git commit if it is known.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
+
 /// Benchmarks any Kafka-protocol broker and verifies every record.
 #[derive(Parser)]
-#[command(name = "loadgen", version = thalweg::cli::VERSION, arg_required_else_help = true)]
+#[command(name = "loadgen", version = VERSION, arg_required_else_help = true)]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -89,16 +93,28 @@ impl Arguments {
             #[cfg(feature = "pull-the-plug")]
             Command::VolatileDisk(disk) => disk.serve(),
             Command::Limits(limits) => limits.run(),
-            Command::Completions { shell } => {
-                print_completions(Self::command(), shell).map_err(|failure| failure.message)
-            }
-            Command::Manual { folder } => {
-                write_pages(Self::command(), &folder).map_err(|failure| failure.message)
-            }
+            Command::Completions { shell } => print_completions(shell),
+            Command::Manual { folder } => write_pages(&folder),
             Command::Kafka { command } => command.run(),
         };
         done.map_err(Failure::from)
     }
+}
+
+fn print_completions(shell: Shell) -> Result<(), String> {
+    // The script is buffered, because `generate` would panic on a broken pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "loadgen", &mut script);
+    match io::stdout().write_all(&script) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+fn write_pages(folder: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(folder)
+        .and_then(|()| clap_mangen::generate_to(Arguments::command(), folder))
+        .map_err(|error| format!("cannot write to {}: {error}", folder.display()))
 }
 
 #[cfg(test)]

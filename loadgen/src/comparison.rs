@@ -488,7 +488,7 @@ mod tests {
         let broker = |(name, replicas): (&str, u16)| BrokerRuns {
             name: name.to_string(),
             rounds: vec![Some(Report {
-                guarantees: Some(thalweg::load::Guarantees {
+                guarantees: Some(thalweg_load::Guarantees {
                     replicas,
                     ..Default::default()
                 }),

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use thalweg::client::Connector;
-use thalweg::load::LoadError;
-use thalweg::load::admin::Admin;
-use thalweg::load::in_turn::first_answer;
+use thalweg_client::Connector;
+use thalweg_load::LoadError;
+use thalweg_load::admin::Admin;
+use thalweg_load::in_turn::first_answer;
 
 use crate::address::Address;
 use crate::metrics::MetricsUrl;

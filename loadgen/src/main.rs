@@ -1,6 +1,6 @@
 //! The load generator: benchmarks any Kafka-protocol broker and verifies every record.
 //!
-//! The engine is the library's `load` module; this package adds presets, broker launchers, reports
+//! The engine is the crate `thalweg-load`; this package adds presets, broker launchers, reports
 //! and plots. Start reading at `command`.
 
 mod address;
@@ -19,7 +19,7 @@ mod plot;
 mod plug;
 mod presets;
 mod targets;
-use thalweg::load::process;
+use thalweg_load::process;
 mod brokers;
 mod external;
 mod java;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use thalweg::load::{Latencies, Length, Observer, Outcome, Tick};
+use thalweg_load::{Latencies, Length, Observer, Outcome, Tick};
 
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};

@@ -5,9 +5,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use thalweg::cli::arguments::Output as Format;
 
 use crate::plot::{Formats, with_suffix};
+
+/// The format of the standard output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    Text,
+    Json,
+}
 
 /// The flags for a report's format and files.
 #[derive(Args, Clone, Debug, Default)]

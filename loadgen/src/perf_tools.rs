@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use thalweg::load::Plan;
-use thalweg::load::admin::Admin;
+use thalweg_load::Plan;
+use thalweg_load::admin::Admin;
 
 use crate::brokers::{child_command, tool_jars};
 use crate::report::{Report, SideReport};

@@ -5,7 +5,7 @@ mod shapes;
 use shapes::{
     connections, fetch, open_loop, over_partitions, shrink, steady, two_million, unbatched,
 };
-use thalweg::load::Keys;
+use thalweg_load::Keys;
 
 use crate::java::JAVA_PRESET;
 use crate::settings::{Kind, Settings};
@@ -401,7 +401,7 @@ pub const PRESETS: &[Preset] = &[
 
 #[cfg(test)]
 mod tests {
-    use thalweg::load::WindowScope;
+    use thalweg_load::WindowScope;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::{Guarantees, Outcome, Side, error_name};
-use thalweg::runtime::probe::share_reached;
+use thalweg_load::{Guarantees, Outcome, Side, error_name};
+use thalweg_runtime::probe::share_reached;
 
 pub use ledger::{GroupReport, LedgerReport};
 
@@ -417,7 +417,7 @@ impl SideReport {
 }
 
 impl Percentiles {
-    pub fn of(latencies: &thalweg::load::Latencies) -> Self {
+    pub fn of(latencies: &thalweg_load::Latencies) -> Self {
         let at = |quantile| latencies.value_at_quantile(quantile) as f64 / 1e3;
         Self {
             p50: at(0.5),

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use crate::broker_spec::{BrokerSpec, RELAXED, THALWEG};
 use crate::comparison::Comparison;

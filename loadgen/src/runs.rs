@@ -12,9 +12,9 @@ use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use serde::Serialize;
-use thalweg::base::ByteCount;
-use thalweg::client::Connector;
-use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_as};
+use thalweg_base::ByteCount;
+use thalweg_client::Connector;
+use thalweg_load::{Latencies, Outcome, Plan, WindowScope, run_as};
 
 use crate::address::Address;
 use crate::external::first_responsive;

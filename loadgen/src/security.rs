@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use thalweg::cli::command_config;
-use thalweg::client::Connector;
-use thalweg::tls::authority::Authority;
-use thalweg::tls::random_bytes;
+use thalweg_client::{Connector, properties};
+use thalweg_tls::authority::Authority;
+use thalweg_tls::random_bytes;
 
 use crate::output::create_directory;
 
@@ -41,8 +40,8 @@ pub struct ClientProperties {
 
 impl ClientProperties {
     fn read(file: Option<PathBuf>) -> Result<Self, String> {
-        let read = file.as_deref().map(command_config::read).transpose();
-        let security = read.map_err(|it| it.message)?.unwrap_or_default();
+        let read = file.as_deref().map(properties::ClientProperties::read);
+        let security = read.transpose()?.map(|it| it.security).unwrap_or_default();
         let connector = Connector::new(security);
         Ok(Self { file, connector })
     }
@@ -109,7 +108,7 @@ impl Certificates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg::tls::{ClientAuth, TlsSettings};
+    use thalweg_tls::{ClientAuth, TlsSettings};
 
     #[test]
     fn the_generated_files_serve_a_broker_on_loopback_and_its_client() {

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use thalweg::base::ByteCount;
-use thalweg::client::Connector;
-use thalweg::load::admin::Admin;
-use thalweg::load::{Keys, Length, Plan, WindowScope, Workload};
+use thalweg_base::ByteCount;
+use thalweg_client::Connector;
+use thalweg_load::admin::Admin;
+use thalweg_load::{Keys, Length, Plan, WindowScope, Workload};
 
 use crate::numbers::{
     acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use thalweg::load::process::DiskSample;
+use thalweg_load::process::DiskSample;
 
 /// The polling interval. Polls are limited, since a disk shared with other programs is never idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

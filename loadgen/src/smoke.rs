@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use thalweg::client::Connector;
+use thalweg_client::Connector;
 
 use crate::address::Address;
 use crate::brokers::Thalweg;

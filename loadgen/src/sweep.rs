@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::Args;
-use thalweg::load::Durability;
+use thalweg_load::Durability;
 
 use crate::comparison::Spread;
 use crate::numbers::parse_rate;

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::{Latencies, Length};
+use thalweg_load::{Latencies, Length};
 
 use crate::report::{Percentiles, grouped};
 
@@ -140,7 +140,7 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use thalweg::load::Side;
+    use thalweg_load::Side;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use clap::ValueEnum;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use thalweg::base::ByteCount;
-use thalweg::load::{Keys, RecordSizes};
-use thalweg::wire::batch::Codec;
+use thalweg_base::ByteCount;
+use thalweg_load::{Keys, RecordSizes};
+use thalweg_wire::batch::Codec;
 
 /// Record value sizes: fixed `100`, uniform `100..1k`, or weighted `100:9,1k:1`.
 #[derive(Clone, Debug, PartialEq, Eq)]

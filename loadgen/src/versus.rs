@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use crate::comparison::Comparison;
 use crate::limits::Baseline;

@@ -8,10 +8,8 @@ use std::sync::Arc;
 use clap::{Arg, ArgMatches};
 
 use super::{Failure, paths};
-use thalweg_access::Secret;
+use thalweg_client::properties::ClientProperties;
 use thalweg_client::{ClientSecurity, Connector};
-use thalweg_server::config_file::providers::Providers;
-use thalweg_server::config_file::{ConfigFileError, entries_of_properties};
 
 pub(super) const FLAG: &str = "command-config";
 /// The environment variable that replaces the flag.
@@ -75,14 +73,6 @@ pub(super) struct CommandConfig {
     command: String,
 }
 
-/// The keys of a file of client properties that commands use.
-#[derive(Debug)]
-struct ClientProperties {
-    security: Arc<ClientSecurity>,
-    /// All keys and values, in the order of the file.
-    entries: Vec<(String, Secret)>,
-}
-
 impl CommandConfig {
     pub(super) fn of(mut matches: &ArgMatches) -> Self {
         let mut names = Vec::new();
@@ -92,7 +82,8 @@ impl CommandConfig {
         }
         let file = matches.try_get_one::<PathBuf>(FLAG).ok().flatten();
         Self {
-            file: (file.filter(|it| !it.as_os_str().is_empty())).map(|it| parse_file(it)),
+            file: (file.filter(|it| !it.as_os_str().is_empty()))
+                .map(|it| ClientProperties::read(it)),
             command: names.join(" "),
         }
     }
@@ -100,8 +91,7 @@ impl CommandConfig {
     /// Returns the file's value of `key`.
     pub(super) fn property(&self, key: &str) -> Option<String> {
         let properties = self.file.as_ref()?.as_ref().ok()?;
-        let (_, value) = properties.entries.iter().rfind(|it| it.0 == key)?;
-        Some(value.expose().trim().to_owned())
+        properties.value(key)
     }
 
     /// Returns the identity of the command's connections.
@@ -144,32 +134,7 @@ pub(super) fn with_default_servers(command: clap::Command, servers: &'static str
 /// The file or a file that it names is unreadable, or a property is invalid. The message contains
 /// no secret.
 pub fn read(path: &Path) -> Result<Arc<ClientSecurity>, Failure> {
-    Ok(parse_file(path).map_err(Failure::config)?.security)
-}
-
-fn parse_file(path: &Path) -> Result<ClientProperties, String> {
-    let fail = |why: String| format!("--{FLAG} {}: {why}", path.display());
-    // The parser's own messages quote the text, which may be a password.
-    let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
-    let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
-    let mut entries = entries_of_properties(&bytes).map_err(invalid)?;
-    // As in Kafka, `${...}` is plain text unless the file declares providers.
-    if entries.iter().any(|it| it.key == "config.providers") {
-        let providers = Providers::of(&entries).map_err(|error| fail(error.message))?;
-        for entry in &mut entries {
-            let unresolved = |_| fail(format!("{}: a placeholder has no value", entry.key));
-            entry.value = providers.resolve(&entry.value).map_err(unresolved)?;
-        }
-    }
-    let lookup = |key: &str| {
-        let entry = entries.iter().rev().find(|entry| entry.key == key);
-        entry.map(|entry| entry.value.trim().to_owned())
-    };
-    Ok(ClientProperties {
-        security: Arc::new(ClientSecurity::from_properties(&lookup).map_err(fail)?),
-        entries: entries
-            .into_iter()
-            .map(|it| (it.key, Secret::new(it.value)))
-            .collect(),
-    })
+    Ok(ClientProperties::read(path)
+        .map_err(Failure::config)?
+        .security)
 }

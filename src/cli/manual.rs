@@ -1,4 +1,4 @@
-//! Generates man pages and shell completions for `thalweg` and `loadgen`.
+//! Generates man pages and shell completions.
 
 use std::io::Write;
 use std::path::Path;

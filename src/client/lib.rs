@@ -26,6 +26,7 @@ mod stream;
 
 mod login;
 mod mismatch;
+pub mod properties;
 mod security;
 mod tls;
 

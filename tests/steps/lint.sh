@@ -68,6 +68,8 @@ step_api_checker() {
 step_released_api() {
     local commit
     cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" || return 1
+    # The released load generators use the root package.
+    (cd "$SCRATCH" && cargo add -q --offline -p loadgen --path .) || return 1
     for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_FIRST"; do
         RELEASED=$commit check_released_loadgen || return
     done

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 /// A node's id and the peer addresses of its cluster.
 #[derive(Clone, Debug)]

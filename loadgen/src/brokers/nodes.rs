@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use thalweg::client::Connector;
+use thalweg_client::Connector;
 
 use super::{Broker, Membership, wait_until_ready};
 

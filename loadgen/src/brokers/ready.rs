@@ -4,9 +4,9 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::client::Connector;
-use thalweg::load::LoadError;
-use thalweg::load::admin::Admin;
+use thalweg_client::Connector;
+use thalweg_load::LoadError;
+use thalweg_load::admin::Admin;
 
 use super::Broker;
 

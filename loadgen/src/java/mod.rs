@@ -13,8 +13,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde::Deserialize;
-use thalweg::load::admin::Admin;
-use thalweg::load::{Latencies, Length, Observer, Outcome, Plan, Side, Verdict};
+use thalweg_load::admin::Admin;
+use thalweg_load::{Latencies, Length, Observer, Outcome, Plan, Side, Verdict};
 
 pub use report::JavaReport;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use thalweg::base::ByteCount;
+use thalweg_base::ByteCount;
 
 use super::bare::BareServer;
 use super::device::{RateCell, device_rate};

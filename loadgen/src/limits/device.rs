@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use thalweg::base::Span;
-use thalweg::runtime::probe::{DeviceProbe, FlushRate, measure};
+use thalweg_base::Span;
+use thalweg_runtime::probe::{DeviceProbe, FlushRate, measure};
 
 /// Linux's open flags, which std has no names for.
 #[cfg(target_arch = "aarch64")]

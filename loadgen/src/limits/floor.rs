@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::Latencies;
+use thalweg_load::Latencies;
 
 use super::device::{ALIGN_BYTES, O_DIRECT, O_DSYNC, histogram};
 use crate::report::Percentiles;

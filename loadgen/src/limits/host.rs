@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use thalweg::base::crc::crc32c;
+use thalweg_base::crc::crc32c;
 
 const PIECE_BYTES: usize = 1 << 20;
 

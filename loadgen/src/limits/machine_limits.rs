@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use thalweg::runtime::probe::share_reached;
+use thalweg_runtime::probe::share_reached;
 
 use super::device::DeviceRate;
 

@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use device::{DeviceRate, device_rate};
 use serde::Serialize;
-use thalweg::base::ByteCount;
-use thalweg::client::Connector;
+use thalweg_base::ByteCount;
+use thalweg_client::Connector;
 
 pub use bare::BareServer;
 pub use baseline::{Baseline, Measured};

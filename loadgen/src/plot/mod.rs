@@ -11,7 +11,7 @@ mod sweep;
 
 use std::path::{Path, PathBuf};
 
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use crate::presets::Preset;
 use crate::report::{Report, grouped, with_shared_cores};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use thalweg::load::Durability;
+use thalweg_load::Durability;
 
 use super::chart::{Axis, Chart, Marker, Series};
 use super::{Decades, Formats, write};

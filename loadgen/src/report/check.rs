@@ -1,7 +1,7 @@
 //! Decides whether a single run succeeded, and suggests a remedy if not.
 
-use thalweg::load::{Plan, error_name};
-use thalweg::wire::ErrorCode;
+use thalweg_load::{Plan, error_name};
+use thalweg_wire::ErrorCode;
 
 use super::{Report, grouped};
 use crate::failure::Failure;

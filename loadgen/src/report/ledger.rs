@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
-use thalweg::load::{GroupOutcome, Outcome, Verdict};
+use thalweg_load::{GroupOutcome, Outcome, Verdict};
 
 use super::grouped;
 

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use super::Report;
 use crate::observer::Samples;

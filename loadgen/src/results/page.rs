@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use serde::Deserialize;
-use thalweg::base::ByteCount;
+use thalweg_base::ByteCount;
 
 use super::{BACKLOG, CORES, DRIFT, PICTURED, SCALING, SCHEDULE, SWEEP, is_about_latency};
 use crate::broker_spec::{RELAXED, THALWEG};

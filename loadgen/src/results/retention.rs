@@ -5,7 +5,7 @@
 
 use std::net::Ipv4Addr;
 
-use thalweg::load::Workload;
+use thalweg_load::Workload;
 
 use crate::settings::Settings;
 

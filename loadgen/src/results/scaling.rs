@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use super::{Participants, ResultsArguments, SCALING, SECONDS_EACH, write_text};
 use crate::output::Output;

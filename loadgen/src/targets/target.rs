@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use thalweg::load::Outcome;
+use thalweg_load::Outcome;
 
 use crate::brokers::Nodes;
 use crate::comparison::BrokerRuns;

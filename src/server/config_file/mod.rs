@@ -10,9 +10,6 @@
 pub mod environment;
 pub(crate) mod guards;
 pub(crate) mod image_security;
-mod properties;
-pub mod providers;
-mod text;
 mod toml_file;
 
 use std::borrow::Cow;
@@ -22,42 +19,16 @@ use std::path::Path;
 use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
+use thalweg_client::properties::{self, position_in, text};
 
 use crate::values::byte_count::without_unit;
 use providers::{Providers, is_provider_key};
 
+pub use properties::{ConfigFileError, Entry, Position, entries_of_properties, providers};
+
 /// Maximum number of unknown keys listed. In an unrelated text file, every line is an unknown key.
 const SHOWN_KEYS_MAX: usize = 100;
 const SHOWN_CHARS_MAX: usize = 60;
-
-/// One key and value from a file, with the key's position.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    pub key: String,
-    pub value: String,
-    pub at: Position,
-}
-
-/// A line and column, both counted from 1. Columns count characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
-    pub line: usize,
-    pub column: usize,
-}
-
-impl Position {
-    fn error(self, message: impl Into<String>) -> ConfigFileError {
-        let message = message.into();
-        ConfigFileError { at: self, message }
-    }
-}
-
-/// An error in a configuration file, with its position.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigFileError {
-    pub at: Position,
-    pub message: String,
-}
 
 /// The origin of each key, by its Kafka name: `FILE:LINE:COLUMN` or an environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -158,7 +129,7 @@ fn read_toml(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
 
 fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
     let text = text::utf_8_or_latin_1(bytes)?;
-    let entries = properties::parse(&text.content)?;
+    let entries = parse_properties(&text.content)?;
     // Warn only about values: the encoding of comments does not matter.
     let foreign = entries
         .iter()
@@ -175,9 +146,8 @@ fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError>
     Ok((entries, notes))
 }
 
-/// Parses the content of a properties file that is not the broker's configuration.
-pub fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFileError> {
-    properties::parse(&text::utf_8_or_latin_1(bytes)?.content)
+fn parse_properties(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
+    properties::parse(text, may_be_secret)
 }
 
 /// Returns whether messages must omit the value of `key`. Ignored and unknown keys count too: they
@@ -380,16 +350,6 @@ fn unknown_keys_message(unknown: &[&Entry]) -> String {
         shown.push(format!("and {} more", unknown.len() - SHOWN_KEYS_MAX));
     }
     format!("unknown keys: {}", shown.join(", "))
-}
-
-/// Converts a byte offset in `text` to a line and column.
-fn position_in(text: &str, byte: usize) -> Position {
-    let before = text.get(..byte).unwrap_or(text);
-    let begin = before.rfind('\n').map_or(0, |at| at + 1);
-    Position {
-        line: before.matches('\n').count() + 1,
-        column: before[begin..].chars().count() + 1,
-    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ fn properties_are_read_as_java_reads_them() {
         triple("empty", "", 9),
         triple("alone", "", 10),
     ];
-    assert_eq!(pairs(properties::parse(text)), expected);
+    assert_eq!(pairs(parse_properties(text)), expected);
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn refusal(entries: Result<Vec<Entry>, ConfigFileError>) -> (usize, String) {
 
 #[test]
 fn an_unknown_or_impossible_key_names_line_key_and_the_nearest_known_one() {
-    let unknown = refusal(properties::parse("\nnum.partition=3\n"));
-    let impossible = refusal(properties::parse("remote.log.storage.system.enable=true\n"));
+    let unknown = refusal(parse_properties("\nnum.partition=3\n"));
+    let impossible = refusal(parse_properties("remote.log.storage.system.enable=true\n"));
     let out_of_bounds = refusal(toml_file::parse("cores = 2\nnum-partitions = 0\n"));
-    let twice = refusal(properties::parse("num.partitions=3\nnum-partitions=4\n"));
+    let twice = refusal(parse_properties("num.partitions=3\nnum-partitions=4\n"));
 
     assert_eq!(unknown.0, 2);
     assert!(
@@ -101,7 +101,7 @@ fn an_unknown_or_impossible_key_names_line_key_and_the_nearest_known_one() {
 fn a_kafka_key_without_effect_is_accepted_with_one_warning() {
     let text =
         "num.io.threads=16\nzookeeper.connect=x\nssl.protocol=TLSv1.3\nnum.network.threads=3";
-    let entries = properties::parse(text).expect("it can be read");
+    let entries = parse_properties(text).expect("it can be read");
 
     let mut config = BrokerConfig::default();
     let notes = apply(&entries, KeyPolicy::Strict, &mut config).expect("it is accepted");
@@ -149,7 +149,7 @@ fn no_note_or_error_quotes_a_secret() {
 /// Applies a properties text. Returns the config, and the warnings with their line numbers.
 fn applied(text: &str) -> (BrokerConfig, Vec<(usize, String)>) {
     let mut config = BrokerConfig::default();
-    let entries = properties::parse(text).expect(text);
+    let entries = parse_properties(text).expect(text);
     let notes = apply(&entries, KeyPolicy::Kafkas, &mut config).expect(text);
     let notes = notes.into_iter().map(|(at, message)| (at.line, message));
     (config, notes.collect())
@@ -170,7 +170,7 @@ fn keys_that_kafka_ignores_are_ignored_with_one_notice_that_lists_them_all() {
                     'listeners'?), 'num.partition' in line 4 (is it 'num.partitions'?), \
                     'confluent.support.x' in line 5";
     assert_eq!(message, expected);
-    let strict = properties::parse(text).expect("properties");
+    let strict = parse_properties(text).expect("properties");
     let refused = apply(&strict, KeyPolicy::Strict, &mut BrokerConfig::default());
     let refused = refused.expect_err("strict");
     assert!(expected.ends_with(&refused.message), "{refused:?}");
@@ -213,7 +213,7 @@ fn all_line_endings_and_surrogate_pairs_are_accepted() {
             .iter()
             .map(|(key, value, line)| triple(key, value, *line));
         assert_eq!(
-            pairs(properties::parse(text)),
+            pairs(parse_properties(text)),
             expected.collect::<Vec<_>>(),
             "{text:?}"
         );
@@ -235,7 +235,7 @@ fn all_line_endings_and_surrogate_pairs_are_accepted() {
         ("cores=\\uD83D", "'\\uD83D' is half"),
         ("cores=\\uD83D\\u0041", "'\\uD83D' is half"),
     ] {
-        let refusal = properties::parse(text).expect_err(text);
+        let refusal = parse_properties(text).expect_err(text);
         assert!(refusal.message.starts_with(message), "{refusal:?}");
     }
 }
@@ -266,7 +266,7 @@ fn an_invalid_value_is_rejected_with_a_hint() {
         ),
         ("log.retention.hours=90m\n", "from -1 to 2147483647"),
     ] {
-        let entries = properties::parse(text).expect("properties");
+        let entries = parse_properties(text).expect("properties");
         let refusal = apply(&entries, KeyPolicy::Kafkas, &mut BrokerConfig::default());
         let refusal = refusal.expect_err("no number").message;
         assert!(refusal.ends_with(message), "{refusal}");

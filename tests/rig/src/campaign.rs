@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::broker::{Broker, Recipe};
 use crate::power::{Cut, PowerRig};

@@ -6,7 +6,7 @@
 
 use std::fs;
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::broker::Recipe;
 use crate::campaign::Failure;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::broker::Recipe;
 use crate::campaign::fresh_dir;

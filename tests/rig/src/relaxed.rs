@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::broker::{Broker, Recipe};
 use crate::campaign::Failure;

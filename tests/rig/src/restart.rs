@@ -9,9 +9,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::base::ByteCount;
-use thalweg::load::admin::Admin;
-use thalweg::load::{Length, Observer, Plan, run};
+use thalweg_base::ByteCount;
+use thalweg_load::admin::Admin;
+use thalweg_load::{Length, Observer, Plan, run};
 
 use crate::broker::{Broker, Recipe};
 use crate::campaign::Failure;
@@ -213,7 +213,7 @@ fn read_all(connection: &mut Connection, partition: i32, end: i64) -> Result<Vec
 
 /// Returns the resident memory of a process, or 0 if it is unavailable.
 fn resident_bytes(pid: u32) -> u64 {
-    thalweg::load::process::ProcessSample::of(pid).map_or(0, |sample| sample.resident_bytes)
+    thalweg_load::process::ProcessSample::of(pid).map_or(0, |sample| sample.resident_bytes)
 }
 
 /// Returns the number of read system calls and bytes read by a process.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::broker::Broker;
 use crate::kafka::Connection;

@@ -1,6 +1,6 @@
 //! Record batches, format 2, uncompressed.
 
-use thalweg::base::crc;
+use thalweg_base::crc;
 
 use super::bytes::{Reader, Writer};
 

@@ -1,6 +1,6 @@
 //! Deterministic record contents, derived from a writer id and a serial number.
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 const HEAD: usize = 12;
 const LENGTH_MAX: u64 = 1200;

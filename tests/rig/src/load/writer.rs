@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use super::value::ValueId;
 use crate::kafka::{Batch, Connection, Error, Producer};

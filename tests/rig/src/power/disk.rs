@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::str::FromStr;
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 const BLOCK: usize = 4096;
 /// The atomic write unit. A power cut can tear a block between sectors, but not within one.

@@ -1,11 +1,11 @@
 //! Java's properties format, as `java.util.Properties` reads it.
 
-use super::{ConfigFileError, Entry, Position, may_be_secret};
+use super::{ConfigFileError, Entry, Position};
 
 /// Parses a properties file. Lines end with `\n`, `\r\n` or `\r`. Comments start with `#` or `!`; a
 /// key ends at `=`, `:` or whitespace; a trailing backslash continues the line; `\t`, `\n`, `\u`
-/// with four hex digits and the like are escapes.
-pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
+/// with four hex digits and the like are escapes. Errors quote no value whose key `may_be_secret`.
+pub fn parse(text: &str, may_be_secret: fn(&str) -> bool) -> Result<Vec<Entry>, ConfigFileError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut entries = Vec::new();
     let mut lines = text.lines().enumerate();

@@ -134,10 +134,9 @@ fn of_file(path: &Path, key: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config_file::properties;
 
     fn providers(text: &str) -> Result<Providers, ConfigFileError> {
-        Providers::of(&properties::parse(text).expect("properties"))
+        Providers::of(&entries_of_properties(text.as_bytes()).expect("properties"))
     }
 
     #[test]
