@@ -1,12 +1,11 @@
 """Apicurio Registry, for the tests that need a schema registry."""
 
 import json
-import subprocess
 import urllib.request
 from pathlib import Path
 
 from confluent_kafka.schema_registry import SchemaRegistryClient, topic_subject_name_strategy
-from workers import free_port
+from harness import free_port, spawn
 
 #: By default the client waits for ever for an answer. After a time-out it asks again, three times.
 ANSWER_S = 30
@@ -28,11 +27,10 @@ class Registry:
                 "apicurio.storage.kind": "kafkasql", "apicurio.storage.snapshot.location": folder,
                 "apicurio.kafkasql.bootstrap.servers": bootstrap,
                 "apicurio.kafkasql.consumer.poll.timeout": 500}  # it waits for empty topics
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                [java, "-Xmx512m", "-XX:TieredStopAtLevel=1",
-                 *(f"-D{name}={value}" for name, value in settings.items()),
-                 "-jar", Path(program, "quarkus-run.jar")], stdout=log, stderr=log, cwd=folder)
+        self.process = spawn(
+            [java, "-Xmx512m", "-XX:TieredStopAtLevel=1",
+             *(f"-D{name}={value}" for name, value in settings.items()),
+             "-jar", Path(program, "quarkus-run.jar")], self.log, cwd=folder)
         self.address = f"http://127.0.0.1:{port}/apis/ccompat/v7"
         self.client = SchemaRegistryClient({"url": self.address, "timeout": ANSWER_S})
 

@@ -18,7 +18,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from workers import free_port
+from harness import free_port
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))

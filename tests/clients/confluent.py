@@ -15,6 +15,7 @@ import sys
 import time
 import traceback
 
+import harness
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
@@ -34,9 +35,8 @@ acknowledged = {partition: {} for partition in range(PARTITIONS)}
 
 
 def wait_for(done, what):
-    until = time.monotonic() + DEADLINE_S
-    while not done():
-        assert time.monotonic() < until, f"{what}: not within {DEADLINE_S} s"
+    """Waits without pauses, because the conditions poll a client."""
+    harness.wait_for(what, done, timeout_s=DEADLINE_S, poll_s=0)
 
 
 def producer(**settings):

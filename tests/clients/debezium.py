@@ -19,7 +19,8 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 
-from workers import Worker, free_port, tell, wait_for
+from harness import free_port, wait_for
+from workers import Worker, tell
 
 TOPIC = "shop.public.items"
 PARTITIONS = 3

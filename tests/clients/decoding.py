@@ -33,6 +33,7 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from harness import free_port, wait_for
 from random_schemas import (
     avro_type,
     comparable,
@@ -41,7 +42,7 @@ from random_schemas import (
     protobuf_message,
     protobuf_text,
 )
-from workers import free_port, tell, wait_for
+from workers import tell
 
 SCHEMAS = 25
 RECORDS = 20

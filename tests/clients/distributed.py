@@ -16,7 +16,8 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
-from workers import Worker, tell, wait_for
+from harness import wait_for
+from workers import Worker, tell
 
 TOPIC = "lines"
 STEP = 1_000

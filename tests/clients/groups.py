@@ -12,6 +12,7 @@ import sys
 import time
 import traceback
 
+import harness
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -28,9 +29,8 @@ admin = AdminClient({"bootstrap.servers": bootstrap})
 
 
 def wait_for(done, what):
-    until = time.monotonic() + DEADLINE_S
-    while not done():
-        assert time.monotonic() < until, f"{what}: not within {DEADLINE_S} s"
+    """Waits without pauses, because the conditions poll a client."""
+    harness.wait_for(what, done, timeout_s=DEADLINE_S, poll_s=0)
 
 
 def member(**settings):

@@ -19,7 +19,8 @@ from confluent_kafka.schema_registry.error import SchemaRegistryError
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from apicurio import BY_TOPIC, Registry
-from workers import tell, wait_for
+from harness import wait_for
+from workers import tell
 
 TOPIC = "readings"
 RECORDS = 500

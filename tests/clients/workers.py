@@ -3,12 +3,11 @@
 import faulthandler
 import json
 import signal
-import socket
-import subprocess
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+
+from harness import free_port, spawn, wait_for
 
 PATIENCE_S = 90
 
@@ -29,21 +28,6 @@ SETTINGS = {
 }
 
 
-def wait_for(what, found):
-    """What `found` returns as soon as it is something."""
-    until = time.monotonic() + PATIENCE_S
-    while not (result := found()):
-        assert time.monotonic() < until, f"not within {PATIENCE_S} s: {what}"
-        time.sleep(0.05)
-    return result
-
-
-def free_port():
-    with socket.socket() as held:
-        held.bind(("127.0.0.1", 0))
-        return held.getsockname()[1]
-
-
 class Worker:
     """One process of a group; its log and its settings are files of the folder."""
 
@@ -59,11 +43,10 @@ class Worker:
         self.start()
 
     def start(self):
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(
-                ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=INFO", "-cp",
-                 f"{self.jars}/*", "org.apache.kafka.connect.cli.ConnectDistributed", self.file],
-                stdout=log, stderr=log)
+        self.process = spawn(
+            ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=INFO", "-cp",
+             f"{self.jars}/*", "org.apache.kafka.connect.cli.ConnectDistributed", self.file],
+            self.log)
 
     def kill(self):
         self.process.kill()

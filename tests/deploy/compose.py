@@ -11,7 +11,8 @@ from pathlib import Path
 
 import machines
 import plain_yaml
-from containers import OWNED, USER, Container, Engine, Spec, check_keys, wait_for
+from containers import OWNED, USER, Container, Engine, Spec, check_keys
+from harness import wait_for
 from workload import Workload
 
 KEYS = """image pull_policy depends_on restart stop_grace_period read_only cap_drop security_opt

@@ -15,10 +15,10 @@ import shutil
 import signal
 import struct
 import subprocess
-import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from harness import spawn, wait_for
 from machines import run
 
 NETWORK = "10.99.0"
@@ -29,14 +29,6 @@ OWNED = ("/data", "/etc/kafka/secrets")
 PROGRAMS = ("sh", "head", "base64", "sync", "mv")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 HOSTS_BYTES = 2048
-
-
-def wait_for(what, condition, seconds=60):
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
-    return result
 
 
 def check_keys(mapping, known):
@@ -129,11 +121,8 @@ class Container:
         self.connect()
         namespaces = ["nsenter", f"--net=/run/netns/c{self.number}", "unshare", "--mount", "--uts",
                       "--pid", "--fork", "--kill-child"]
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                [*namespaces, "sh", "-ec", self.script()], stdout=log, stderr=log,
-                stdin=subprocess.DEVNULL,
-                preexec_fn=None if spec.has_io_uring else block_io_uring)  # noqa: PLW1509
+        self.process = spawn([*namespaces, "sh", "-ec", self.script()], self.log,
+                             preexec_fn=None if spec.has_io_uring else block_io_uring)
         self.pid = None
         wait_for(f"{self.name} starts", self.has_started)
 

@@ -14,7 +14,8 @@ from pathlib import Path
 
 import machines
 import plain_yaml
-from containers import USER, Container, Engine, Spec, check_keys, wait_for
+from containers import USER, Container, Engine, Spec, check_keys
+from harness import wait_for
 from workload import PARTITIONS, REPLICAS, Workload
 
 NAMESPACE = "streams"

@@ -5,7 +5,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from containers import wait_for
+from harness import wait_for
 
 TOPIC = "orders"
 PARTITIONS = 6

@@ -32,8 +32,8 @@ from typing import Any, NamedTuple
 
 from beside_moves import device_limits, show
 from confluent_kafka import KafkaException
+from harness import SingleNode, free_ports
 from kafka_nodes import Kafka
-from loopback import SingleNode, free_ports
 from mirror_commands import Background, Mirror
 from mirror_sides import Side, eventually
 from secured_cluster import write_properties

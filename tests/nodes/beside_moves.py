@@ -29,8 +29,8 @@ from types import SimpleNamespace
 from clients import QUIET
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from harness import POLL_S, TIMEOUT_S, free_ports, wait_for
 from kafka import KafkaAdminClient, TopicPartition
-from loopback import POLL_S, TIMEOUT_S, free_ports
 from resizing import ResizedCluster, broker_id
 
 TOPIC, PARTITIONS, RECORD_BYTES = "moved", 48, 1_000
@@ -117,9 +117,9 @@ class Topic(contextlib.AbstractContextManager):
         errors = self.admin.alter_partition_reassignments(plan)
         assert errors == dict.fromkeys(plan), errors
         # The metadata is asked, because an empty list of reassignments may be an outdated one.
-        while any(new not in it.isrs or old in it.replicas for it in self.partitions()):
-            assert time.monotonic() - began < TIMEOUT_S, "the reassignment does not complete"
-            time.sleep(0.05)
+        wait_for("the reassignment completes",
+                 lambda: all(new in it.isrs and old not in it.replicas for it in self.partitions()),
+                 poll_s=0.05)
         seconds = time.monotonic() - began
 
         assert self.bytes_on(new) == size > 0, f"{self.bytes_on(new)} of {size} bytes arrived"

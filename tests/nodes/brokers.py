@@ -8,11 +8,12 @@ import os
 import shutil
 import signal
 import subprocess
-import time
+from functools import partial
 
 import machines
 from clients import QUIET
 from confluent_kafka.admin import AdminClient
+from harness import assert_running, spawn, wait_for
 
 PORT = 9092
 #: Where the nodes find each other.
@@ -42,10 +43,9 @@ class Cluster:
         return f"{self.disk(node)}/data"
 
     def start(self, node):
-        with open(f"{self.folder}/node{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen(
-                machines.on(node, self.command(node)), stdin=subprocess.DEVNULL, stdout=log,
-                stderr=log, env={**os.environ, **self.environment})
+        self.processes[node] = spawn(
+            machines.on(node, self.command(node)), f"{self.folder}/node{node}.log",
+            env={**os.environ, **self.environment})
 
     def start_all(self):
         for node in machines.nodes():
@@ -56,7 +56,7 @@ class Cluster:
 
     def kill(self, *nodes):
         for node in nodes:
-            assert self.processes[node].poll() is None, f"node {node} had ended by itself"
+            assert_running(f"node {node}", self.processes[node])
             self.signal(node, signal.SIGKILL)
         for node in nodes:
             self.processes.pop(node).wait()
@@ -118,15 +118,16 @@ class Cluster:
                 and told["lack_replicas"] == told["below_minimum"] == 0
                 and len(told["may_stop"]) == machines.COUNT)
 
+    def assert_alive(self):
+        for node, process in self.processes.items():
+            assert_running(f"node {node}", process)
+
     def await_whole(self):
         """Each node must say so: one that was cut off does not know yet what it has missed."""
-        until = time.monotonic() + self.deadline_s
         for node in machines.nodes():
-            while not self.is_whole(node):
-                for other, process in self.processes.items():
-                    assert process.poll() is None, f"node {other} ended: {process.returncode}"
-                assert time.monotonic() < until, f"node {node} says: {self.status(node)}"
-                time.sleep(LOOK_S)
+            wait_for(f"node {node} reports a whole cluster", partial(self.is_whole, node),
+                     timeout_s=self.deadline_s, poll_s=LOOK_S, check=self.assert_alive,
+                     describe=partial(self.status, node))
 
 
 class Thalweg(Cluster):

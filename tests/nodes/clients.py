@@ -4,6 +4,7 @@ import subprocess
 import time
 
 from confluent_kafka import Consumer, KafkaError, TopicPartition
+from harness import wait_for
 
 LOOK_S = 0.05
 READ_S = 120
@@ -29,12 +30,12 @@ class Client:
 
     def wait(self, done, deadline_s, what):
         """Until `done` finds nothing more that is missing."""
-        until = time.monotonic() + deadline_s
-        while missing := done():
+        def assert_alive():
             assert self.process.poll() is None, f"{self.name} ended:\n{self.said()}"
-            assert time.monotonic() < until, \
-                f"{self.name}: {what} for {deadline_s} s: {missing}\n{self.said()}"
-            time.sleep(LOOK_S)
+
+        wait_for(f"progress of {self.name}", lambda: not done(), timeout_s=deadline_s,
+                 poll_s=LOOK_S, check=assert_alive,
+                 describe=lambda: f"{what}: {done()}\n{self.said()}")
 
     def said(self):
         self.errors.seek(0)

@@ -34,9 +34,9 @@ class UnequalCluster(ResizedCluster):
             return lambda: any(text in line for line in self.log(node))
         self.enlarged += (node,)
         self.restart(node, signal.SIGTERM)
-        self.await_true("a replica has changed its shard", has_logged("moved from shard 0"))
+        self.until("a replica has changed its shard", has_logged("moved from shard 0"))
         self.restart(node, signal.SIGKILL)
-        self.await_true("all shards are used", has_logged("replicas are spread over all shards"))
+        self.until("all shards are used", has_logged("replicas are spread over all shards"))
 
 
 def enlarge_the_single_node(cluster, _):

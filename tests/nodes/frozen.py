@@ -11,7 +11,7 @@ import signal
 import subprocess
 import sys
 
-from loopback import TIMEOUT_S, SingleNode
+from harness import TIMEOUT_S, SingleNode
 
 #: More than a segment, so that reading it opens a sealed file.
 BACKLOG = [f"{number:01000}" for number in range(20_000)]

@@ -9,11 +9,10 @@ import re
 import shlex
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from confluent_kafka import Producer
-from loopback import POLL_S, TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports
 
 MANUAL = Path(__file__).parents[2] / "src/docs/http-api.md"
 #: The second id is the first one after rounding to a float.
@@ -64,11 +63,10 @@ def check_examples(node: Node) -> None:
     node.run("group reset-offsets ahead --topic orders --to-latest --execute")
     node.run("group reset-offsets behind --topic orders --to-earliest --execute")
 
-    deadline = time.monotonic() + TIMEOUT_S
-    expected = [("behind", "7"), ("ahead", "0")]
-    while [(it["name"], it["lag_records"]) for it in node.curl(groups)["rows"]] != expected:
-        assert time.monotonic() < deadline, node.curl(groups)
-        time.sleep(POLL_S)
+    def lags() -> list[tuple[str, str]]:
+        return [(it["name"], it["lag_records"]) for it in node.curl(groups)["rows"]]
+
+    node.until("both lags are shown", lambda: lags() == [("behind", "7"), ("ahead", "0")], lags)
     assert node.curl(overview)["groups"] == 2
     route, response = re.search(r"(?s)`GET (\S+)`:\s+```json(.*?)```", MANUAL.read_text()).groups()
     assert node.curl(f"curl localhost:9592/api/v1/{route}") == json.loads(response)
@@ -81,10 +79,12 @@ def check_examples(node: Node) -> None:
 def check_lag_history(node: Node) -> None:
     """The group `behind` has had a lag of 7, and then the posted record."""
     line = "curl localhost:9592/api/v1/history?of=group&name=behind"
-    deadline = time.monotonic() + TIMEOUT_S
-    while (lags := node.curl(line)["series"]["lag_records"])[-1:] != [8]:
-        assert time.monotonic() < deadline, lags
-        time.sleep(POLL_S)
+
+    def history() -> list[int | None]:
+        return node.curl(line)["series"]["lag_records"]
+
+    node.until("the history has the lag", lambda: history()[-1:] == [8], history)
+    lags = history()
 
     known = [it for it in lags if it is not None]
     assert known == sorted(known) and set(known) <= {7, 8}, lags

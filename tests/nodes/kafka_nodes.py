@@ -1,11 +1,11 @@
-"""Brokers of Apache Kafka on the loopback interface, with the interface of `loopback.Cluster`."""
+"""Brokers of Apache Kafka on the loopback interface, with the interface of `harness.Cluster`."""
 
 import os
 import subprocess
 from collections.abc import Mapping
 from typing import Self
 
-from loopback import TIMEOUT_S, Cluster
+from harness import TIMEOUT_S, Cluster
 from mirror_sides import eventually
 from secured_cluster import write_properties
 
@@ -70,18 +70,13 @@ class Kafka(Cluster):
     def program(self, *words: str) -> list[str]:
         return [*self.java, "-cp", f"{self.jars}/*", *words]
 
-    def launch(self, node: int, *words: str) -> None:
-        with open(f"{self.data(node)}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen(
-                self.program(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
     def start(self, node: int) -> None:
         path = write_properties(f"{self.data(node)}.properties", self.settings(node))
         if not os.path.exists(self.data(node)):
             line = self.program("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", path)
             done = subprocess.run(line, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stdout + done.stderr
-        self.launch(node, "kafka.Kafka", path)
+        self.launch(node, self.program("kafka.Kafka", path))
 
 
 class KafkaWithZooKeeper(Kafka):
@@ -93,7 +88,8 @@ class KafkaWithZooKeeper(Kafka):
             path = write_properties(f"{self.data(ZOOKEEPER)}.properties", {
                 "dataDir": self.data(ZOOKEEPER), "clientPortAddress": host, "clientPort": port,
                 "admin.enableServer": "false", "tickTime": 1_000})
-            self.launch(ZOOKEEPER, "org.apache.zookeeper.server.ZooKeeperServerMain", path)
+            server = "org.apache.zookeeper.server.ZooKeeperServerMain"
+            self.launch(ZOOKEEPER, self.program(server, path))
         path = write_properties(f"{self.data(node)}.properties", {
             **self.broker_settings(node), "broker.id": node, "zookeeper.connect": self.peers,
             "zookeeper.connection.timeout.ms": 90_000, "zookeeper.session.timeout.ms": 15_000,
@@ -102,11 +98,11 @@ class KafkaWithZooKeeper(Kafka):
         def serves() -> bool:
             # After a kill, the broker exits until ZooKeeper has ended its former session.
             if node not in self.processes or self.processes[node].poll() is not None:
-                self.launch(node, "kafka.Kafka", path)
+                self.launch(node, self.program("kafka.Kafka", path))
             return self.attempt("topic", "list").returncode == 0
         eventually("Kafka serves", serves)
 
-    def attempt(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.thalweg, *words, "--bootstrap-server", self.servers],
+    def attempt(self, *words: object, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        return subprocess.run([self.thalweg, *map(str, words), "--bootstrap-server", self.servers],
                               input=stdin, capture_output=True, text=True, check=False,
                               timeout=TIMEOUT_S)

@@ -8,7 +8,7 @@ FOLDER has the data directories n1 to n3. {} in the command becomes the addresse
 import subprocess
 import sys
 
-from loopback import Cluster
+from harness import Cluster
 
 
 def main(thalweg, folder, *command):

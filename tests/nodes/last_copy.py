@@ -16,7 +16,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from loopback import TIMEOUT_S, Cluster
+from harness import TIMEOUT_S, Cluster
 from raw_client import Connection, array, frame, number_at, string
 
 TOPIC = "orders"

@@ -7,7 +7,7 @@ import json
 import subprocess
 import sys
 
-from loopback import TIMEOUT_S, Cluster
+from harness import TIMEOUT_S, Cluster
 
 TOPIC = "measured"
 GUARANTEES = {"replicas": 3, "min_in_sync_replicas": 2, "acks": -1, "durability": "flushed"}

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from clients import Writer, check
-from loopback import TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports
 
 TOPIC, PARTITIONS = "numbers", 3
 EXIT_CONFIG = 78

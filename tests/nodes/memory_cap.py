@@ -31,7 +31,7 @@ from pathlib import Path
 import memory_state
 from confluent_kafka import Consumer, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from loopback import POLL_S, TIMEOUT_S, free_ports
+from harness import POLL_S, TIMEOUT_S, assert_running, free_ports, running, wait_for
 from raw_client import (
     Connection,
     array,
@@ -140,24 +140,10 @@ def broker(options, group, name, *flags):
     """Yields the process of a broker in the cgroup `group`."""
     command = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh", options.thalweg,
                "serve", "--data-dir", f"{options.folder}/{name}", "--allow-buffered", *flags]
-    with open(f"{options.folder}/{name}.log", "wb") as log:
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
+    log = Path(options.folder, f"{name}.log")
+    log.unlink(missing_ok=True)
+    with running(command, log) as process:
         yield process
-    finally:
-        process.kill()
-        process.wait()
-
-
-def await_true(process, what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        assert process.poll() is None, f"the broker ended with {process.returncode}: {what}"
-        with contextlib.suppress(OSError):
-            if condition():
-                return
-        assert time.monotonic() < deadline, f"timeout: {what}"
-        time.sleep(POLL_S)
 
 
 def metric(port, name):
@@ -218,8 +204,14 @@ class Load:
     def metric(self, name):
         return metric(self.metrics, f"thalweg_{name}")
 
+    def until(self, what, condition):
+        def holds():
+            assert_running("the broker", self.process)
+            return condition()
+        wait_for(what, holds, retried=(OSError,))
+
     def complete(self, what, jobs):
-        await_true(self.process, what, lambda: all(job.done() for job in jobs))
+        self.until(what, lambda: all(job.done() for job in jobs))
         return [job.result() for job in jobs]
 
     @contextlib.contextmanager
@@ -229,10 +221,10 @@ class Load:
             yield sockets
         # The waiting fetches stay, and librdkafka closes its connections when it likes.
         left = memory_state.WAITING_FETCHES * self.scale + 20
-        await_true(self.process, "closes", lambda: self.metric("connections") <= left)
+        self.until("closes", lambda: self.metric("connections") <= left)
 
     def write_backlog(self):
-        await_true(self.process, "its start", lambda: self.metric("memory_budget_bytes") > 0)
+        self.until("its start", lambda: self.metric("memory_budget_bytes") > 0)
         assert self.metric("memory_budget_bytes") == self.options.mib * MIB
         admin, large = AdminClient(self.config), {"max.message.bytes": str(7 * MIB)}
         topics = [NewTopic(it, PARTITIONS, config=large if it == "large" else {})
@@ -273,7 +265,7 @@ class Load:
         for subject in ["share group or member", "group, member or offset", "transactional id",
                         "idempotent producer", "topic or partition", "user, ACL or quota"]:
             line = f"a new {subject} is refused"
-            await_true(self.process, line, lambda line=line: line in log.read_text())
+            self.until(line, lambda line=line: line in log.read_text())
         with self.sockets() as sockets:
             accepted = memory_state.share_session_partitions(self.port, sockets, self.medium_id)
             check("share_session_partitions", accepted, 1_000)
@@ -312,7 +304,7 @@ class Load:
             for _ in range(1_000 * self.scale):
                 with contextlib.suppress(ConnectionError):
                     sockets.enter_context(Connection(self.tls_port)).socket.sendall(unfinished)
-            await_true(self.process, "a TLS client beside unfinished handshakes",
+            self.until("a TLS client beside unfinished handshakes",
                        lambda: sockets.enter_context(Connection(self.tls_port, self.tls)))
         with self.sockets() as sockets, ThreadPoolExecutor(16) as few:
             tried = 500 * self.scale
@@ -324,7 +316,7 @@ class Load:
             timeouts = self.metric("fetch_memory_timeouts_total")
             for connection in opened:
                 connection.socket.sendall(fetch_frame(self.rng))
-            await_true(self.process, "a lack of memory for TLS consumers",
+            self.until("a lack of memory for TLS consumers",
                        lambda: self.metric("fetch_memory_timeouts_total") > timeouts)
 
     def call(self, request):
@@ -344,12 +336,12 @@ class Load:
                 sockets.enter_context(Connection(self.port, None, 1 << 14)).socket.sendall(requests)
             self.call(frame(3, 1, array([string("live")])))
             assert produce_errors(self.call(produce_frame("live", [0], batch(b"x")))) == [0]
-            await_true(self.process, "the closing of admin clients that do not read",
+            self.until("the closing of admin clients that do not read",
                        lambda: self.metric("connections_stalled_total") > closed)
 
     def await_resets(self):
         log = Path(self.options.folder, "capped.log")
-        await_true(self.process, "resets", lambda: "socket buffers are full" in log.read_text())
+        self.until("resets", lambda: "socket buffers are full" in log.read_text())
 
     def pipeline(self):
         """Checks that producers with several large requests in flight wait for memory."""
@@ -432,7 +424,7 @@ class Load:
             for phase in (self.read_slowly, self.fill_tls, self.describe, self.pipeline,
                           self.fill_sockets, self.decompress, self.stall):
                 run_phase(phase)
-        await_true(self.process, "the release of all responses",
+        self.until("the release of all responses",
                    lambda: self.metric("response_memory_bytes") == 0)
 
 

@@ -18,8 +18,8 @@ from pathlib import Path
 
 from confluent_kafka import ShareConsumer
 from confluent_kafka.admin import NewPartitions, ResourceType
+from harness import TIMEOUT_S, SingleNode, free_ports
 from kafka_nodes import Kafka, KafkaWithZooKeeper
-from loopback import TIMEOUT_S, SingleNode, free_ports
 from mirror_commands import Mirror
 from mirror_sides import Side, assert_same_batches, await_copied, eventually
 

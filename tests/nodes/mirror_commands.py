@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Self
 
-from loopback import TIMEOUT_S
+from harness import TIMEOUT_S, spawn
 from mirror_sides import eventually
 
 EXIT_TRY_AGAIN = 75
@@ -29,10 +29,8 @@ class Background:
         self.process.wait()
 
     def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.first_byte = log.tell()
-            self.process = subprocess.Popen(self.line, stdin=subprocess.DEVNULL, stdout=log,
-                                            stderr=log)
+        self.first_byte = self.log.stat().st_size if self.log.exists() else 0
+        self.process = spawn(self.line, self.log)
 
     def output(self) -> str:
         """Returns what it has printed since its last start."""

@@ -16,8 +16,8 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness import TIMEOUT_S, Cluster, SingleNode, free_ports
 from kafka_nodes import Kafka
-from loopback import TIMEOUT_S, Cluster, SingleNode, free_ports
 from mirror_commands import Background
 from mirror_sides import Side, assert_same_batches, await_copied, eventually
 

@@ -15,8 +15,8 @@ import sys
 from collections import defaultdict
 
 from clients import Client
+from harness import Cluster
 from kafka_nodes import JAVA, Kafka
-from loopback import Cluster
 from mirror_commands import Background, Mirror
 from mirror_sides import DEADLINE_S, Side, assert_same_batches, await_copied, eventually
 from transactions import Transactions

@@ -24,8 +24,8 @@ from confluent_kafka.admin import (
     ScramMechanism,
     UserScramCredentialUpsertion,
 )
+from harness import TIMEOUT_S
 from kafka_nodes import Kafka
-from loopback import TIMEOUT_S
 from mirror_commands import Mirror
 from mirror_sides import Side, await_copied, eventually
 from secured_cluster import LOGIN_MODULES, SecuredCluster, password_of, write_properties
@@ -72,7 +72,7 @@ class SecuredKafka(Kafka):
             **store_settings("truststore", "PEM", logins.keys.authority())})
         self.command_config = logins.file("admin")
 
-    def attempt(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    def attempt(self, *words: object, stdin: str = "") -> subprocess.CompletedProcess[str]:
         done: subprocess.CompletedProcess[str] = super().attempt(
             *words, "--command-config", self.command_config, stdin=stdin)
         return done

@@ -1,7 +1,6 @@
 """Reads and writes either side of a mirror, without any of the mirror's code."""
 
 import struct
-import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
@@ -24,7 +23,7 @@ from confluent_kafka.admin import (
     OffsetSpec,
     ResourceType,
 )
-from loopback import POLL_S, TIMEOUT_S
+from harness import TIMEOUT_S, wait_for
 from raw_client import Connection, array, frame, number_at, string
 
 ANSWER_S = 5
@@ -35,16 +34,7 @@ T = TypeVar("T")
 
 def eventually(what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true result. A broker's error counts as "not yet"."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        try:
-            last: object = (result := condition())
-            if result:
-                return result
-        except KafkaException as error:
-            last = error
-        assert time.monotonic() < deadline, f"never: {what}; the last result was {last}"
-        time.sleep(POLL_S)
+    return wait_for(what, condition, timeout_s=DEADLINE_S, retried=(KafkaException,))
 
 
 class Record(NamedTuple):

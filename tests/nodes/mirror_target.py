@@ -10,7 +10,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 
-from loopback import TIMEOUT_S, SingleNode
+from harness import TIMEOUT_S, SingleNode
 from mirror_commands import Mirror
 from mirror_sides import Side, assert_same_batches, eventually
 

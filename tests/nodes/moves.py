@@ -11,13 +11,12 @@ import json
 import signal
 import subprocess
 import threading
-import time
 from types import SimpleNamespace
 
 from clients import QUIET, read_all
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from harness import TIMEOUT_S, Cluster, wait_for
 
 TOPIC = SimpleNamespace(name="numbers", partitions=4)
 #: Records before the first move. At the throttled rate, copying them would outlast the test.
@@ -55,7 +54,7 @@ class Writer(threading.Thread):
 
     def await_progress(self):
         goal = self.sent + 20
-        await_true("records are acknowledged", lambda: self.acked >= goal)
+        wait_for("records are acknowledged", lambda: self.acked >= goal)
 
     def check(self, servers):
         self.must_stop.set()
@@ -64,13 +63,6 @@ class Writer(threading.Thread):
         assert self.acked == self.sent, f"{self.acked} of {self.sent}: {self.errors[:3]}"
         for partition, found in enumerate(read_all(TOPIC, servers)):
             assert found == list(range(partition, self.sent, TOPIC.partitions)), partition
-
-
-def await_true(what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"never: {what}"
-        time.sleep(POLL_S)
 
 
 def reassign(cluster, jars, *words):
@@ -103,13 +95,13 @@ def move_with_apaches_tool(cluster, writer, jars):
     with open(f"{cluster.folder}/plan.json", "w", encoding="ascii") as plan:
         json.dump({"version": 1, "partitions": partitions}, plan)
     reassign(cluster, jars, "--execute", "--throttle", str(THROTTLE_BYTES))
-    await_true("the status shows the moves", lambda: status(cluster)["moves"])
+    wait_for("the status shows the moves", lambda: status(cluster)["moves"])
     shown = cluster.command(cluster.servers, "status").stdout
     assert "moving to 3,4 and off 1,2, waiting for node" in shown, shown
 
     restart(cluster, 1)
     writer.await_progress()
-    await_true("node 1 is back", lambda: all(it["is_there"] for it in status(cluster)["nodes"]))
+    wait_for("node 1 is back", lambda: all(it["is_there"] for it in status(cluster)["nodes"]))
     reassign(cluster, jars, "--execute", "--additional", "--throttle", str(10**9))
 
     assert cluster.command(cluster.servers, "status", "--wait").returncode == 0

@@ -30,7 +30,7 @@ from urllib.request import ProxyHandler, build_opener
 from alert_rules import MANUAL
 from confluent_kafka import Consumer, Producer, TopicPartition
 from dashboard import HEALTH, first_queries, load
-from loopback import TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports, running, wait_for
 from secured_keys import Keys
 
 HOST = "127.0.0.1"
@@ -100,10 +100,7 @@ class Nodes(Cluster):
 
 
 def await_equal(what: str, find: Callable[[], object], expected: object) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while (found := find()) != expected:
-        assert time.monotonic() < deadline, f"{what}: {found}, not {expected}"
-        time.sleep(POLL_S)
+    wait_for(f"{what} is {expected}", lambda: find() == expected, poll_s=POLL_S, describe=find)
     print(f"{what}: {expected}", flush=True)
 
 
@@ -171,16 +168,10 @@ def start_prometheus(nodes: Nodes) -> Iterator[Prometheus]:
         "rule_files": ["undelayed.yml"],
         "scrape_configs": [{"job_name": "thalweg",
                             "static_configs": [{"targets": list(nodes.metrics.values())}]}]}))
-    with open(folder / "prometheus.log", "wb") as log:
-        process = subprocess.Popen(
-            ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
-             f"--web.listen-address={nodes.prometheus}"],
-            cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
+    command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
+               f"--web.listen-address={nodes.prometheus}"]
+    with running(command, folder / "prometheus.log", cwd=folder):
         yield Prometheus(nodes.prometheus)
-    finally:
-        process.kill()
-        process.wait()
 
 
 @contextlib.contextmanager

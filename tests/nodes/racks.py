@@ -6,12 +6,11 @@ racks.py THALWEG FOLDER
 import json
 import signal
 import sys
-import time
 import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from loopback import POLL_S, TIMEOUT_S, Cluster, free_ports
+from harness import POLL_S, TIMEOUT_S, Cluster, free_ports, wait_for
 
 TOPIC = "orders"
 PARTITIONS = 8
@@ -71,14 +70,7 @@ class Clients:
                 self.expected[partition] += PARTITIONS
                 self.read += 1
             return self.read == self.written
-        wait("all records are read", is_done)
-
-
-def wait(what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"never: {what}"
-        time.sleep(POLL_S)
+        wait_for("all records are read", is_done)
 
 
 def create_topic(cluster):
@@ -92,8 +84,8 @@ def create_topic(cluster):
     def status():
         return json.loads(cluster.command(cluster.servers, "status", "--output", "json").stdout)
 
-    wait("the status names the one partition that shares a rack",
-         lambda: status()["partitions_by_trouble"]["share_a_rack"] == {"listed": [0]})
+    wait_for("the status names the one partition that shares a rack",
+             lambda: status()["partitions_by_trouble"]["share_a_rack"] == {"listed": [0]})
     assert [node["rack"] for node in status()["nodes"]] == list(RACKS.values())
 
 
@@ -103,10 +95,10 @@ def read_a_round_in_the_rack(cluster, clients):
         before = cluster.sent(NEAR, "records")
         clients.write()
         clients.read_all()
-        wait("the metrics count the round",
-             lambda: sum(cluster.sent(it, "records") for it in cluster.nodes) >= clients.read)
+        wait_for("the metrics count the round",
+                 lambda: sum(cluster.sent(it, "records") for it in cluster.nodes) >= clients.read)
         return cluster.sent(NEAR, "records") - before >= RECORDS_PER_ROUND
-    wait("the consumer reads only in its rack", is_sent_by_near_node)
+    wait_for("the consumer reads only in its rack", is_sent_by_near_node)
 
 
 def main(thalweg, folder):

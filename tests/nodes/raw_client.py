@@ -5,7 +5,7 @@ import socket
 import struct
 import time
 
-from loopback import POLL_S, TIMEOUT_S
+from harness import TIMEOUT_S, wait_for
 
 #: The errors of a coordinator that is not ready yet.
 LOADING = (14, 15, 16)
@@ -137,8 +137,7 @@ class Connection(contextlib.AbstractContextManager):
 
     def call_loaded(self, request, error_at):
         """Repeats a request until its coordinator is ready."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while number_at(response := self.call(request), error_at) in LOADING:
-            assert time.monotonic() < deadline, "timeout: a coordinator is not ready"
-            time.sleep(POLL_S)
-        return response
+        def loaded_response():
+            response = self.call(request)
+            return None if number_at(response, error_at) in LOADING else response
+        return wait_for("the coordinator is ready", loaded_response)

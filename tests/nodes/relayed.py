@@ -19,7 +19,7 @@ from types import SimpleNamespace
 from clients import QUIET, longest_gap, read_all
 from confluent_kafka import Producer, libversion
 from confluent_kafka.admin import AdminClient, NewTopic
-from loopback import TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports, wait_for
 from relay import HOST, Relays
 
 NODES = 3
@@ -124,15 +124,11 @@ def send_until(senders, is_done, timeout_s):
 
 def await_leadership(admin, address):
     """Waits until the broker with this address leads a partition."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
+    def leaders():
         metadata = admin.list_topics(TOPIC.name, TIMEOUT_S)
-        ids = {f"{it.host}:{it.port}": it.id for it in metadata.brokers.values()}
-        leaders = [it.leader for it in metadata.topics[TOPIC.name].partitions.values()]
-        if ids.get(address) in leaders:
-            return
-        assert time.monotonic() < deadline, f"{address} leads nothing: {ids}, {leaders}"
-        time.sleep(PACE_S)
+        addresses = {it.id: f"{it.host}:{it.port}" for it in metadata.brokers.values()}
+        return [addresses.get(it.leader) for it in metadata.topics[TOPIC.name].partitions.values()]
+    wait_for(f"{address} leads", lambda: address in leaders(), poll_s=PACE_S, describe=leaders)
 
 
 def freeze_leader(cluster, node):

@@ -7,11 +7,10 @@ import contextlib
 import json
 import signal
 import subprocess
-import time
 
 from clients import Client
+from harness import TIMEOUT_S, Cluster, wait_for
 from kafka import KafkaAdminClient, TopicPartition
-from loopback import POLL_S, TIMEOUT_S, Cluster
 from transactions import Transactions, count_faults
 
 PARTITIONS = 3
@@ -45,27 +44,22 @@ class ResizedCluster(Cluster):
     def members(self):
         return ",".join(self.addresses[node] for node in self.nodes)
 
-    def await_true(self, what, condition):
-        deadline = time.monotonic() + TIMEOUT_S
-        while not (result := condition()):
-            self.assert_alive()
-            assert time.monotonic() < deadline, \
-                f"never: {what}\n{self.command(self.members(), 'status').stdout}"
-            time.sleep(POLL_S)
-        return result
+    def until(self, what, condition, describe=None):
+        describe = describe or (lambda: self.status_text(self.members()))
+        return super().until(what, condition, describe)
 
     def operate(self, *words):
         """Runs a command of `thalweg`, again if its exit code asks for that. Returns its output."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
+        def succeeded():
             done = subprocess.run([self.thalweg, *words, "--bootstrap-server", self.members()],
                                   capture_output=True, text=True, check=False,
                                   timeout=2 * TIMEOUT_S)
-            if done.returncode == 0:
-                return done.stdout
-            may_repeat = done.returncode == EXIT_TRY_AGAIN and time.monotonic() < deadline
-            assert may_repeat, f"{words} exited with {done.returncode}: {done.stdout}{done.stderr}"
-            time.sleep(POLL_S)
+            message = f"{words} exited with {done.returncode}: {done.stdout}{done.stderr}"
+            if done.returncode == EXIT_TRY_AGAIN:
+                raise TimeoutError(message)
+            assert done.returncode == 0, message
+            return done
+        return wait_for("the command succeeds", succeeded, retried=(TimeoutError,)).stdout
 
     def status(self, *words):
         return json.loads(self.operate("cluster", "status", "--output", "json", *words))
@@ -74,7 +68,7 @@ class ResizedCluster(Cluster):
         """Waits until every node serves clients. Release 0.2.0 has no `--wait`."""
         def serves(node):
             return self.command(self.addresses[node], "status").returncode == 0
-        self.await_true("the nodes serve clients", lambda: all(map(serves, self.nodes)))
+        self.until("the nodes serve clients", lambda: all(map(serves, self.nodes)))
 
     def await_check(self):
         """Waits until the health check passes, with exactly the known nodes. Returns the status."""
@@ -98,7 +92,7 @@ class ResizedCluster(Cluster):
             told = self.command(self.addresses[node], "status", "--output", "json")
             listed = json.loads(told.stdout)["nodes"] if told.returncode == 0 else []
             return sum(it["is_there"] for it in listed) == len(self.nodes)
-        self.await_true(f"nodes {nodes} have joined", lambda: all(map(lists_all, self.nodes)))
+        self.until(f"nodes {nodes} have joined", lambda: all(map(lists_all, self.nodes)))
 
     def restart(self, node, how):
         self.end([node], how)
@@ -137,9 +131,9 @@ class ResizedCluster(Cluster):
 
     def kill_during_move(self, node):
         """Kills and starts a node while the throttle holds a move back, and then lifts it."""
-        self.await_true("a move has begun", lambda: self.status()["moves"])
+        self.until("a move has begun", lambda: self.status()["moves"])
         self.restart(node, signal.SIGKILL)
-        self.await_true("a move outlasts the kill", lambda: self.status()["moves"])
+        self.until("a move outlasts the kill", lambda: self.status()["moves"])
         self.operate("config", "unset", "--all-brokers", THROTTLE)
 
 

@@ -17,7 +17,7 @@ import socket
 import struct
 import time
 
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from harness import POLL_S, TIMEOUT_S, Cluster, wait_for
 
 PRODUCE, CREATE_TOPICS, ALTER_REASSIGNMENTS, LIST_REASSIGNMENTS = 0, 19, 45, 46
 TIMEOUT_MS = struct.pack(">i", TIMEOUT_S * 1000)
@@ -142,10 +142,7 @@ def measure(cluster, partitions):
 
     def move(nodes):
         reassign(admin, scattered, nodes)
-        deadline = time.monotonic() + TIMEOUT_S
-        while is_reassigning(admin):
-            assert time.monotonic() < deadline, "the moves do not end"
-            time.sleep(5 * POLL_S)
+        wait_for("the moves end", lambda: not is_reassigning(admin), poll_s=5 * POLL_S)
 
     def check_listed():
         assert is_reassigning(admin)

@@ -184,7 +184,7 @@ def a_wrong_protocol_is_logged_with_the_setting(cluster, clients):
                               client_id=client_id, properties={"max.block.ms": 1_000}
                               ).fails("TimeoutException")
         line = re.compile(f"(?m)^(?=.*{client_id}).*security.protocol={listener}")
-        cluster.wait_until(f"{line.pattern} is logged", lambda: line.search(cluster.text("log")))
+        cluster.until(f"{line.pattern} is logged", lambda: line.search(cluster.text("log")))
 
     run_all(functools.partial(check, listener) for listener in ("SASL_SSL", "SASL_PLAINTEXT"))
 
@@ -217,7 +217,7 @@ def a_removed_user_is_disconnected(cluster, clients):
     # These would wait for ever: the listener has no re-authentication, and the ACLs stay.
     cases = [clients[name].start(cluster, "consume", "removed", Login(), topic)
              for name, topic in zip(MAIN_LIBRARIES, topics)]
-    cluster.wait_until("the consumers have joined", have_joined)
+    cluster.until("the consumers have joined", have_joined)
 
     clients["java"].tool(cluster, f"{alter} --delete-config SCRAM-SHA-256")
 
@@ -235,7 +235,7 @@ def await_records(cluster, topics, cases):
                               for topic, count in counts.items())
 
     first = {}
-    cluster.wait_until(f"{topics} have more records", has_grown)
+    cluster.until(f"{topics} have more records", has_grown)
 
 
 @contextlib.contextmanager
@@ -298,11 +298,11 @@ def rotation_and_a_killed_node_lose_nothing(cluster, clients):
         assert cluster.serves("broker")
         before = errors()
         Path(cluster.key_store("SHORT")).write_text("not a key store\n")
-        cluster.wait_until("the bad key store is logged", lambda: errors() > before)
+        cluster.until("the bad key store is logged", lambda: errors() > before)
         assert cluster.serves("broker"), "a bad key store has replaced a good one"
 
         cluster.install_certificate("renewed")
-        cluster.wait_until("the new certificate is served", lambda: cluster.serves("renewed"))
+        cluster.until("the new certificate is served", lambda: cluster.serves("renewed"))
         await_progress()
 
         cluster.end([1], signal.SIGKILL)
@@ -343,7 +343,7 @@ def logs_have_the_events_and_no_secret(cluster, _clients):
                  {"event": "denied", "principal": "User:reader", "operation": "Write",
                   "resource": f"Topic:{REFUSED_TOPIC}"}]
     with contextlib.suppress(AssertionError):
-        cluster.wait_until("the audit log is complete", lambda: not missing())
+        cluster.until("the audit log is complete", lambda: not missing())
     assert not missing(), f"the audit log lacks {missing()}"
     # Every token starts with the last of these.
     secrets = [STORE_PASSWORD, *map(password_of, ["admin", "writer", "reader", "wrong"]), "eyJhbGc"]

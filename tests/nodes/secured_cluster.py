@@ -5,12 +5,11 @@ import os
 import shutil
 import socket
 import ssl
-import time
 from pathlib import Path
 
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
-from loopback import POLL_S, TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports
 from relay import HOST, Relays
 from secured_keys import AUDIENCE, ISSUER, store_settings
 
@@ -157,18 +156,11 @@ class SecuredCluster(Cluster):
         """Returns the `log` or `audit` files of all nodes."""
         return "".join(Path(f"{self.data(node)}.{suffix}").read_text() for node in self.nodes)
 
-    def wait_until(self, what, holds):
-        deadline = time.monotonic() + TIMEOUT_S
-        while not holds():
-            self.assert_alive()
-            assert time.monotonic() < deadline, f"timed out waiting until {what}"
-            time.sleep(POLL_S)
-
     def create_topics(self, names, partitions=PARTITIONS):
         topics = [NewTopic(name, partitions, len(self.nodes)) for name in names]
         for created in self.admin.create_topics(topics).values():
             created.result(TIMEOUT_S)
-        self.wait_until("the topics have leaders", lambda: self.record_counts(names))
+        self.until("the topics have leaders", lambda: self.record_counts(names))
 
     def record_counts(self, topics):
         """Returns the number of records of each topic, or None if a leader did not answer."""

@@ -10,11 +10,10 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from loopback import POLL_S, TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports, wait_for
 from secured_cluster import write_properties
 
 TOPIC = "orders"
@@ -107,10 +106,12 @@ def load(settings, numbers, acknowledged):
         producer.flush()
 
     def await_progress():
-        first, deadline = next(numbers), time.monotonic() + TIMEOUT_S
-        while len({it % PARTITIONS for it in list(acknowledged) if it > first}) < PARTITIONS:
-            assert not errors and time.monotonic() < deadline, f"an outage: {errors[:3]}"
-            time.sleep(POLL_S)
+        first = next(numbers)
+
+        def has_progressed():
+            assert not errors, f"an outage: {errors[:3]}"
+            return len({it % PARTITIONS for it in list(acknowledged) if it > first}) == PARTITIONS
+        wait_for("each partition has a newer record", has_progressed)
 
     producer = Producer({**settings, "enable.idempotence": True, "log_level": 0,
                          "delivery.timeout.ms": DELAY_MAX_MS})

@@ -12,10 +12,9 @@ import shutil
 import struct
 import subprocess
 import sys
-import time
 from pathlib import Path
 
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from harness import Cluster
 from raw_client import (
     Connection,
     array,
@@ -44,11 +43,7 @@ class Node(Cluster):
         return ["--data-dir", f"{self.folder}/volume/data", "--listen", self.addresses[node]]
 
     def connect(self):
-        deadline = time.monotonic() + TIMEOUT_S
-        while not any("started in" in line for line in self.log(1)):
-            self.assert_alive()
-            assert time.monotonic() < deadline, "timeout: its start"
-            time.sleep(POLL_S)
+        self.until("the node starts", lambda: any("started in" in line for line in self.log(1)))
         return Connection(int(self.servers.split(":")[1]))
 
 

@@ -11,7 +11,7 @@ import os
 import signal
 import sys
 
-from loopback import SingleNode
+from harness import SingleNode
 
 SKIPPED = 77
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207

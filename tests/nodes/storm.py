@@ -32,7 +32,7 @@ from confluent_kafka.admin import (
     ConfigResource,
     NewTopic,
 )
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from harness import POLL_S, TIMEOUT_S, Cluster, wait_for
 
 PARTITIONS = 6
 PLAIN, TRANSACTIONAL = "plain", "transactional"
@@ -93,12 +93,12 @@ class SecuredStormCluster(Cluster):
         self.administer(f"acl grant --user {GUEST} --operation Describe --topic {PLAIN} "
                         "--group storm")
         # A node that does not know a user yet would refuse the login for good.
-        for address in self.addresses.values():
-            deadline = time.monotonic() + TIMEOUT_S
-            line = [self.thalweg, "acl", "list", "--group", "storm", "--bootstrap-server", address]
-            while GUEST not in subprocess.check_output([*line, *self.admin_options], text=True):
-                assert time.monotonic() < deadline, f"{address} does not get the ACLs"
-                time.sleep(POLL_S)
+        self.until("all nodes have the ACLs",
+                   lambda: all(map(self.has_guest_acls, self.addresses.values())))
+
+    def has_guest_acls(self, address):
+        line = [self.thalweg, "acl", "list", "--group", "storm", "--bootstrap-server", address]
+        return GUEST in subprocess.check_output([*line, *self.admin_options], text=True)
 
     def change_topic_acls(self, verb, pattern):
         self.administer(f"acl {verb} --user {WORKLOAD} --operation Read --operation Write "
@@ -183,10 +183,8 @@ def write_transactions(cluster, stop, committed):
 
 def await_commits(writer, committed):
     """Waits for further commits. A short storm may leave the producer little time for any."""
-    deadline, count = time.monotonic() + TIMEOUT_S, len(committed) + 10
-    while len(committed) <= count and not writer.done():
-        assert time.monotonic() < deadline, "transactions do not resume after the faults"
-        time.sleep(POLL_S)
+    count = len(committed) + 10
+    wait_for("transactions resume", lambda: len(committed) > count or writer.done())
 
 
 def try_without_acls(cluster, stop):
