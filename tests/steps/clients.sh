@@ -85,10 +85,12 @@ java_members() { java_program Members "$1"; }
 
 go_members() { timeout -k 9 300 "$TARGET/tests/go/members" "$1"; }
 
-# The client is outside the workspace, because it compiles librdkafka.
+# The client is outside the workspace, because it compiles librdkafka. The build has a low priority,
+# because other steps run brokers meanwhile.
 build_rdkafka() {
     local client=(--manifest-path tests/rdkafka/Cargo.toml --locked -q --target-dir "$TARGET/rdkafka")
-    twice cargo build "${client[@]}" && cargo clippy "${client[@]}" -- -D warnings
+    twice nice -n 15 cargo build "${client[@]}" &&
+        nice -n 15 cargo clippy "${client[@]}" -- -D warnings
 }
 
 step_rdkafka() { build_rdkafka && on_both_cores "$TARGET/rdkafka/debug/client-rdkafka" {}; }

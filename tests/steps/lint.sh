@@ -11,6 +11,8 @@ step lints        ci    420 idle - 'clippy has no warnings'
 step api_checker  ci     30 idle python 'the comparison of APIs catches each kind of break, and mypy accepts it'
 step released_api ci    240 idle python3 "the library's API is compatible, and the loadgen of each release compiles"
 
+after released_api lints
+
 # These checks have their own target directory, because cargo locks it while they run.
 CHECKED=(--locked -q --workspace --target-dir "$TARGET/lint"
     --config 'profile.dev.package."*".opt-level=0')
@@ -19,25 +21,27 @@ step_format() {
     cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check
 }
 
+STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py)
 
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
-        tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
+        tests/nodes/{alert_rules,kept_cluster,loadgen,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
         tests/nodes/{dashboard,stalled_core}.py tests/clients/security.py \
         tests/clients/{apicurio,decoding,random_schemas}.py \
         tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py \
-        tests/clients/stamped_writer.py "${TYPED_PYTHON[@]}" &&
-        "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null tests/clients/stamped_writer.py &&
+        "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
+        "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null "${STRICT_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null --allow-untyped-calls \
             --implicit-reexport --follow-imports silent "${TYPED_PYTHON[@]}"
 }
 
 step_shell_lint() {
-    shellcheck --external-sources --check-sourced tests/run .ci/run tuning/packages/debian/preinst
+    shellcheck --external-sources --check-sourced tests/run .ci/run tests/runner/fake_run \
+        tuning/packages/debian/preinst
 }
 
 step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader); }

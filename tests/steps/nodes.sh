@@ -16,6 +16,8 @@ step build_released   ci       300 idle   root 'the broker of the last release i
 step upgrade          ci       120 last   root,python,java,go 'upgrade, downgrade and later growth lose nothing'
 step upgrade_older    rotating 300 last   root,python,java,go 'the same from the release before that'
 
+after upgrade build_released
+
 # Its brokers forget what they have not flushed: each kill is a power cut, too. Writers of
 # transactions meet the faults by which they lose their coordinator, or are lost themselves; the
 # others they pass as well, but take minutes.

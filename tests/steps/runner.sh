@@ -1,25 +1,24 @@
 # shellcheck shell=bash
-# Schedules the steps and reports their outcomes. Each step is a function `step_NAME`, which runs
-# in a process and a scratch directory of its own. Its lane says when:
-#
-#   first    one at a time, before all others
-#   second   two at a time, so that downloads do not delay the build
-#   third    one at a time: these use what the first two lanes have built
-#   idle     one at a time at the lowest priority, beside the next two lanes: these only compute
-#   alone    one at a time: a busy machine could fail these
-#   shared   JOBS at a time: these mostly wait for brokers and clients
-#   last     one at a time, after all others: these use what an idle step has built
+# Declares steps, reads the command line, and runs one step. Each step is a function `step_NAME`,
+# which runs in a process and a scratch directory of its own. RUNNER is the program that has sourced
+# this file.
 
 SKIP=77 # The status of a step that cannot run on this machine.
 STEPS=() SELECTED=() MODE=run
-declare -A GROUP TIER BUDGET LANE NEEDS SHOWS
+declare -A GROUP TIER BUDGET KIND NEEDS SHOWS AFTER
 
-# The arguments are the name, the tier (see tiers.sh), the budget in seconds, the lane, what the
-# step needs (see `is_available`) or `-`, and what it shows.
+# The arguments are the name, the tier (see tiers.sh), the budget in seconds, the kind (see
+# queue.sh), what the step needs (see `is_available`) or `-`, and what it shows.
 step() {
     local file=${BASH_SOURCE[1]##*/}
     STEPS+=("$1")
-    GROUP[$1]=${file%.sh} TIER[$1]=$2 BUDGET[$1]=$3 LANE[$1]=$4 NEEDS[$1]=${5#-} SHOWS[$1]=$6
+    GROUP[$1]=${file%.sh} TIER[$1]=$2 BUDGET[$1]=$3 KIND[$1]=$4 NEEDS[$1]=${5#-} SHOWS[$1]=$6
+}
+
+# Makes a step wait for those of its prerequisites that are part of the run. If one of them fails,
+# the step does not run.
+after() { # step, prerequisites
+    AFTER[$1]+=" ${*:2}"
 }
 
 parse_arguments() {
@@ -28,84 +27,63 @@ parse_arguments() {
         case $argument in
             --long) export THALWEG_LONG=1 THALWEG_TIER=long ;;
             --quick | --ci) export THALWEG_TIER=${argument#--} ;;
-            --list) MODE=list ;;
-            --child) MODE=child ;;
-            -h | --help) sed -n '2,/^set /s/^# \?//p' tests/run && exit ;;
-            -*) echo "unknown option $argument; see tests/run --help" && exit 2 ;;
+            --list | --plan | --child) MODE=${argument#--} ;;
+            -h | --help) sed -n '2,/^set /s/^# \?//p' "$RUNNER" && exit ;;
+            -*) refuse "unknown option $argument; see tests/run --help" ;;
             *) SELECTED+=("$argument") ;;
         esac
     done
 }
 
+refuse() { # why
+    echo "$1" >&2
+    exit 2
+}
+
+is_among() { [[ " ${*:2} " == *" $1 "* ]]; } # word, words
+
 main() {
-    local name
-    for name in "${SELECTED[@]}"; do
-        [[ " ${STEPS[*]} ${GROUP[*]} " == *" $name "* ]] && continue
-        echo "no step or group is named $name; see tests/run --list"
-        exit 2
-    done
     trap 'exit 130' INT TERM
-    [ "$MODE" = child ] || select_steps
+    if [ "$MODE" = child ]; then
+        run_child "${SELECTED[0]}"
+        return
+    fi
+    check_steps
+    divide_rotating_steps
     case $MODE in
         list) list_steps ;;
-        child) run_child "${SELECTED[0]}" ;;
-        run) run_lanes && report ;;
+        plan) select_steps && print_plan ;;
+        run) select_steps && run_queue && report && remember_passed_commit ;;
     esac
 }
 
-list_steps() {
-    local name
-    printf '%-11s %-18s %-11s %7s\n' group step tier budget
-    for name in "${STEPS[@]}"; do
-        printf '%-11s %-18s %-11s %6ss  %s\n' "${GROUP[$name]}" "$name" \
-            "${TIER[$name]} ${PART[$name]:-}" "${BUDGET[$name]}" "${SHOWS[$name]}"
-    done
-}
-
-run_lanes() {
-    local idle workers=() i
-    RUN=$(mktemp -d "${TMPDIR:-/tmp}/thalweg-tests.XXXXXX") || return
-    trap 'stop_descendants $$; rm -rf --one-file-system "$RUN"' EXIT
-    run_lane first
-    run_lane second &
-    run_lane second
-    wait
-    run_lane third
-    run_lane idle &
-    idle=$!
-    run_lane alone
-    for ((i = 0; i < JOBS; i++)); do
-        run_lane shared &
-        workers+=($!)
-    done
-    wait "$idle" "${workers[@]}"
-    run_lane last
-    return 0
-}
-
-# Of several workers in one lane, the one that creates a step's directory runs the step.
-run_lane() {
+check_steps() {
     local name
     for name in "${STEPS[@]}"; do
-        if [ "${LANE[$name]}" = "$1" ] && is_selected "$name" && mkdir "$RUN/$name" 2>/dev/null; then
-            run_step "$name"
-        fi
+        is_among "${TIER[$name]}" "${TIERS[@]}" || refuse "$name: unknown tier ${TIER[$name]}"
+        [ -n "${PHASE[${KIND[$name]}]:-}" ] || refuse "$name: unknown kind ${KIND[$name]}"
+        declare -F "step_$name" >/dev/null || refuse "$name: there is no function step_$name"
+    done
+    # shellcheck disable=SC2048 # several words
+    for name in "${!AFTER[@]}" ${AFTER[*]} ${RULE_STEPS[*]}; do
+        is_among "$name" "${STEPS[@]}" || refuse "tests/steps refers to the unknown step $name"
+    done
+    for name in "${SELECTED[@]}"; do
+        is_among "$name" "${STEPS[@]}" "${GROUP[@]}" ||
+            refuse "no step or group is named $name; see tests/run --list"
     done
 }
 
+# Runs a step, and returns its status. The caller gives it a shell of its own, so that `times`
+# counts no other step.
 run_step() {
-    local directory=$RUN/$1 started=$SECONDS niceness=0 followed=/dev/null pid status
+    local directory=$RUN/$1 niceness=0 followed=/dev/null pid status
     local log=$directory/log
-    printf '\n=== %s: %s\n' "$1" "${SHOWS[$1]}" >"$log"
-    # Steps that run side by side print their output when they end.
-    case ${LANE[$1]} in
-        idle) niceness=19 ;;
-        second | shared) ;;
-        *) followed=$log ;;
-    esac
+    [ "${KIND[$1]}" != idle ] || niceness=19
+    ! has_live_output "$1" || followed=$log
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
     STEP_DIRECTORY=$directory nice -n $niceness env --default-signal=INT,QUIT \
-        tests/run --child "$1" </dev/null >>"$log" 2>&1 &
+        "$RUNNER" --child "$1" </dev/null >>"$log" 2>&1 &
     pid=$!
     if ! timeout --foreground "$STEP_SECONDS" tail -n +1 -s 0.1 --pid=$pid -f "$followed"; then
         echo "stopped after $STEP_SECONDS s" >>"$log"
@@ -114,9 +92,9 @@ run_step() {
     fi
     wait "$pid"
     status=$?
-    [ "$followed" = "$log" ] || flock "$RUN" cat "$log"
-    echo "$status $((SECONDS - started))" >"$directory/outcome"
+    times >"$directory/times"
     rm -rf --one-file-system "$directory/scratch"
+    return "$status"
 }
 
 run_child() { # step
@@ -161,44 +139,4 @@ descendants() { # process
             for (i = 1; i <= count; i++) { print each[i]; list(each[i]) }
         }
         END { list(top) }'
-}
-
-report() {
-    local name status seconds why passed=0 skipped=0 failed=() times=() late=
-    printf '\n=== %s s in all; user and system time of the steps: ' "$SECONDS"
-    times >"$RUN/times" && tail -n 1 "$RUN/times"
-    for name in "${STEPS[@]}"; do
-        is_selected "$name" || continue
-        read -r status seconds <"$RUN/$name/outcome" || { status=unknown seconds=0; }
-        times+=("$seconds $name")
-        [ -n "${THALWEG_LONG:-}" ] || [ "$seconds" -le "${BUDGET[$name]}" ] || late+=" $name"
-        if [ "$status" = 0 ]; then
-            passed=$((passed + 1))
-            report_row passed "$name" "$seconds" "${SHOWS[$name]}"
-        elif [ "$status" != $SKIP ] || [ ! -f "$RUN/$name/skipped" ]; then
-            failed+=("$name")
-            report_row FAILED "$name" "$seconds" "${SHOWS[$name]} (status $status)"
-        fi
-        [ ! -f "$RUN/$name/skipped" ] || while read -r why; do
-            skipped=$((skipped + 1))
-            report_row SKIPPED "$name" 0 "$why"
-        done <"$RUN/$name/skipped"
-    done
-    for name in "${failed[@]}"; do
-        printf '\n--- %s ended with:\n' "$name"
-        # Broker logs and stack frames would push the error message out of these lines.
-        grep -avE '^(\| | +[0-9]+: | +at )' "$RUN/$name/log" | tail -n 15
-        # Cargo goes on with other programs after a failed test, so its panic can be far back.
-        grep -a -A 3 ' panicked at ' "$RUN/$name/log" | cut -c 1-300 | tail -n 15
-    done
-    printf 'seconds:%s\n' "$(printf '%s\n' "${times[@]}" | sort -rn |
-        awk '$1 > 9 { printf " %s %s", $2, $1 }')"
-    # A busy or slow machine must not fail a run, so a budget is only reported.
-    [ -z "$late" ] || echo "over budget:$late"
-    echo "$passed passed, ${#failed[@]} failed, $skipped skipped"
-    [ ${#failed[@]} = 0 ] && [ "$passed" -gt 0 ]
-}
-
-report_row() { # outcome, step, seconds, text
-    printf '%-8s %-18s %5ss of %4ss  %s\n' "$1" "$2" "$3" "${BUDGET[$2]}" "$4"
 }

@@ -44,9 +44,15 @@ size() { # by default, with --long
 : "${API_MODULES:=base wire load}" # whose API is compared with that of the last release
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
+: "${CHANGED_SECONDS:=420}" # the budget that changed paths may add to a run of CI
+: "${WIDE_SECONDS:=2000}"   # a change that calls for more than this adds no release build
+
 : "${JOBS:=3}"
+: "${PROGRESS_SECONDS:=15}" # between two lines that name the running steps
 : "${STEP_SECONDS:=$(size 3000 $((HOURS_SECONDS + 7200)))}" # a step that takes longer is stopped
 
 # The default run tests a change, so it is repeatable. The long run searches with a new seed.
 : "${SEED:=$(size 20261220 "$(date +%s)")}"
 export SEED
+
+export PYTHONDONTWRITEBYTECODE=1

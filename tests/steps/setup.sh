@@ -1,13 +1,20 @@
 # shellcheck shell=bash
 # Installs tools and clients, and builds what the other groups run.
 
-step tools         quick    60 first  - 'a C compiler, rustfmt, clippy and the crates are installed'
-step build         quick   660 second - 'the broker and the unit tests are built'
-step basic_clients default 120 second - 'kcat and the Python clients are installed'
-step packages      ci      420 second - 'the tools and clients that the tests call are installed and built'
-step build_tests   ci      420 third  - 'the integration tests and the benchmarks are built'
-step build_release long    600 third  - 'the broker is built as users get it'
-step kafka_jars    ci       60 third  - "Kafka's broker is installed"
+step tools         quick    60 install - 'a C compiler, rustfmt, clippy and the crates are installed'
+step build         quick   660 build   - 'the broker and the unit tests are built'
+step basic_clients default 120 install - 'kcat and the Python clients are installed'
+step packages      ci      420 install - 'the tools and clients that the tests call are installed and built'
+step build_tests   ci      420 build   - 'the integration tests and the benchmarks are built'
+step build_release long    600 build   - 'the broker is built as users get it'
+step kafka_jars    ci       60 install - "Kafka's broker is installed"
+
+after build         tools
+after basic_clients tools
+after packages      tools basic_clients
+after build_tests   build
+after build_release tools build build_tests
+after kafka_jars    packages build_tests build_release
 
 is_root() { [ "$(id -u)" = 0 ]; }
 

@@ -4,17 +4,19 @@
 #   quick     `--quick`
 #   default   what a newcomer runs: it needs no root and no JVM
 #   ci        `--ci`
-#   rotating  `--ci` runs one part of these, which the commit selects, or ROTATING_PART
+#   rotating  `--ci` runs one part of these, which the commit selects, or ROTATING_PART; and those
+#             that cover the changed paths (see changes.sh)
 #   long      `--long`, which also runs all steps at their full sizes
 #
-# A step's budget is the time that it may take at its default size, beside the steps of its lane,
-# on two cores and with empty caches.
+# A step's budget is the time that it may take at its default size, beside other steps, on two
+# cores and with empty caches.
 
 TIERS=(quick default ci rotating long)
 PART_SECONDS=480 # the budget of one rotating part
-declare -A PART IS_SELECTED
+declare -A PART
+declare -A REASON # why each selected step runs
 
-is_selected() { [ -n "${IS_SELECTED[$1]:-}" ]; }
+is_selected() { [ -n "${REASON[$1]:-}" ]; }
 
 includes_tier() { # returns whether this run includes all steps of a tier
     local tier wanted=${THALWEG_TIER:-default}
@@ -25,22 +27,37 @@ includes_tier() { # returns whether this run includes all steps of a tier
 }
 
 select_steps() {
-    local name commits part=
-    divide_rotating_steps
-    if [ "${THALWEG_TIER:-}" = ci ] && [ ${#SELECTED[@]} = 0 ]; then
-        commits=$(git rev-list --count HEAD 2>/dev/null) || commits=0
-        part=${ROTATING_PART:-$((commits % PARTS + 1))}
-        echo "rotating part $part of $PARTS"
-    fi
+    local name
     for name in "${STEPS[@]}"; do
-        if [ ${#SELECTED[@]} != 0 ]; then
-            [[ " ${SELECTED[*]} " =~ \ ($name|${GROUP[$name]})\  ]] || continue
-        elif ! includes_tier "${TIER[$name]}"; then
-            [ "${PART[$name]:-none}" = "$part" ] || continue
-            ! needs_release "$name" || IS_SELECTED[build_release]=1
+        if [ ${#SELECTED[@]} = 0 ]; then
+            ! includes_tier "${TIER[$name]}" || REASON[$name]="tier ${TIER[$name]}"
+        elif is_among "$name" "${SELECTED[@]}" || is_among "${GROUP[$name]}" "${SELECTED[@]}"; then
+            REASON[$name]=named
         fi
-        IS_SELECTED[$name]=1
     done
+    if is_ci_run; then
+        select_rotating_part
+        select_by_changes
+    fi
+    return 0
+}
+
+is_ci_run() { [ "${THALWEG_TIER:-}" = ci ] && [ ${#SELECTED[@]} = 0 ]; }
+
+select_rotating_part() {
+    local name commits part
+    commits=$(git rev-list --count HEAD 2>/dev/null) || commits=0
+    part=${ROTATING_PART:-$((commits % PARTS + 1))}
+    is_among "$part" 0 "${PART[@]}" || refuse "ROTATING_PART must be 1 to $PARTS, or 0 for none"
+    echo "rotating part $part of $PARTS"
+    for name in "${STEPS[@]}"; do
+        [ "${PART[$name]:-}" != "$part" ] || select_rotating_step "$name" "part $part"
+    done
+}
+
+select_rotating_step() { # step, why
+    REASON[$1]=$2
+    ! needs_release "$1" || REASON[build_release]="for $1"
 }
 
 needs_release() { [[ ,${NEEDS[$1]}, == *,release,* ]]; }

@@ -1,0 +1,37 @@
+# shellcheck shell=bash
+# The rotating steps that cover each part of the tree. If a change calls for more steps than CI has
+# time for, earlier rules win, so durability comes first.
+
+on_change 'src/journal' relaxed memory_cap instructions
+on_change 'src/log' plain_kills weekend hours instructions restart
+on_change 'src/runtime' ledger stalled_core no_uring instructions
+on_change 'src/replication src/peers' storm racks cluster_variants
+on_change 'src/cluster' moves members scale
+on_change 'src/shard' mutated memory_cap instructions steering
+on_change 'src/wire src/framing' mutated instructions differential_three
+on_change 'src/txn' elastic streams
+on_change 'src/groups src/shares' commands distributed
+on_change 'src/access src/tls' decisions secure_cluster secure_rollout secure_steering
+on_change 'src/admin' apache
+on_change 'src/server' small_volume stalled_core
+on_change 'src/mirror src/cli/mirror' mirror_move mirror_secured mirror_kept mirror_cases
+on_change 'src/console src/docs/http-api.md' console_manage http_api
+on_change 'src/schema' decoding
+on_change 'src/cli/monitoring src/shard/metrics' prometheus
+on_change 'src/glommio' glommio
+on_change 'src/load loadgen/src' plug presets results_page
+on_change 'Cargo.toml Cargo.lock' crates instructions
+on_change 'tuning/packages tuning/thalweg.service tests/installed' installed
+on_change 'tuning/Dockerfile tuning/image tests/installed' testcontainers
+on_change 'tuning/*.yaml tests/deploy' deployed
+
+# The tests themselves.
+on_change 'benches/instructions*' instructions
+on_change 'tests/rig' rig_trial kills_bite cuts_bite ledger_bites
+on_change 'tests/differential' differential_three decisions
+on_change 'tests/browser' console_manage
+on_change 'tests/rdkafka' rdkafka
+on_change 'tests/nodes/harness' racks members storm
+on_change 'tests/nodes/memory_*' memory_cap
+on_change 'tests/nodes/mirror_*' mirror_cases mirror_secured mirror_kept mirror_move
+on_change 'tests/nodes/secured*' secure_cluster secure_rollout secure_steering
