@@ -4,12 +4,7 @@
 //! of its closed-loop rate. Meanwhile a keyed topic grows, which is compacted only in every other
 //! run. Both kinds of run write the same data.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
-#[allow(dead_code, reason = "the bench for stalls uses what this one does not")]
-#[path = "stalls/wire.rs"]
-mod wire;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,8 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use broker::Broker;
 use bytes::Bytes;
+use support::broker::Broker;
+use support::wire::{Wire, topic_name};
 use support::{Size, print_head};
 use thalweg::base::ByteCount;
 use thalweg::load::admin::Admin;
@@ -26,7 +22,6 @@ use thalweg::load::{Latencies, Length, Plan};
 use thalweg::wire::batch::{BatchBuilder, NewRecord};
 use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg::wire::messages::{DescribeLogDirsRequest, ProduceRequest, TopicName};
-use wire::{Wire, topic_name};
 
 const SEED: u64 = 1;
 const KEYS: u64 = 400_000;

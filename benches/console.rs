@@ -6,8 +6,6 @@
 //! measurement has a new broker, so that neither variant's background work slows the other. Topics
 //! are relaxed, so that the disk does not hide a difference. The pollers share the broker's cores.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
 use std::io::{Read, Write};
@@ -19,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use broker::Broker;
+use support::broker::Broker;
 use support::{Size, pair, print_head, print_ratios};
 use thalweg::base::ByteCount;
 use thalweg::client::coordinator::{FIND_VERSION_MAX, KeyType};

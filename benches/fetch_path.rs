@@ -2,13 +2,11 @@
 //!
 //! `cargo bench --bench fetch_path`. Each pass reads and verifies the whole data set.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
 use std::time::Duration;
 
-use broker::Broker;
+use support::broker::Broker;
 use support::{Size, print_head};
 use thalweg::base::ByteCount;
 use thalweg::load::{Length, Plan, Workload};

@@ -1,7 +1,7 @@
 //! Counts a shard's instructions per produced and per fetched batch with callgrind: from received
 //! bytes to bytes to send, excluding sockets and disk.
 //!
-//! `cargo bench --profile trial --bench instructions` fails if a count is more than 5 % above the
+//! `cargo bench --bench instructions` fails if a count is more than 5 % above the
 //! baseline in `benches/instructions.txt`. Append `-- --record` to update the baseline. Needs
 //! `valgrind`. Under `cargo test` it only runs each workload briefly, and checks that each has a
 //! baseline and that a regression would be detected.
@@ -36,7 +36,7 @@ const TOPIC: &str = "counted";
 const FEW: u64 = 100;
 const MANY: u64 = 600;
 const RISE_MAX: f64 = 1.05;
-const RECORD: &str = "cargo bench --profile trial --bench instructions -- --record";
+const RECORD: &str = "cargo bench --bench instructions -- --record";
 
 /// The workloads: name, 100-byte records per batch, and whether the batch is fetched.
 const WORKLOADS: [(&str, usize, bool); 4] = [

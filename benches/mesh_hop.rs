@@ -5,13 +5,11 @@
 //! The two brokers alternate, and every run is verified. Both clients have the same total in
 //! flight, or the one with two connections would wait half as long for the same disk.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
 use std::time::Duration;
 
-use broker::Broker;
+use support::broker::Broker;
 use support::{Size, print_head};
 use thalweg::base::ByteCount;
 use thalweg::load::{Length, Plan, Workload};

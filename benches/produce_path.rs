@@ -10,13 +10,11 @@
 //! With one batch in flight, the device is measured around each of several short runs, because its
 //! latency changes by the second on a shared machine.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
 use std::time::Duration;
 
-use broker::Broker;
+use support::broker::Broker;
 use support::{Size, print_head};
 use thalweg::base::ByteCount;
 use thalweg::load::{Length, Outcome, Plan};

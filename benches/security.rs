@@ -8,8 +8,6 @@
 //! 2. A producer's p99 over SASL_SSL, without and with 1,000 logins a second. Each login has a full
 //!    TLS handshake and SCRAM-SHA-512. The clients share the broker's cores, and skip PBKDF2.
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
 use std::net::SocketAddr;
@@ -19,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use broker::Broker;
+use support::broker::Broker;
 use support::{Size, pair, print_head, print_ratios};
 use thalweg::access::acl::{Operation, PatternType, Permission, ResourceType};
 use thalweg::base::ByteCount;

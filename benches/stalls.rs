@@ -16,18 +16,13 @@
 //! up. So each latency is reported twice: as the client saw it, and without the time during which a
 //! real-time thread was delayed too (`stalls/control.rs`).
 
-#[path = "support/broker.rs"]
-mod broker;
 mod support;
 
-#[path = "stalls/control.rs"]
-mod control;
-#[path = "stalls/disturb.rs"]
-mod disturb;
-#[path = "stalls/honest.rs"]
-mod honest;
-#[path = "stalls/wire.rs"]
-mod wire;
+mod stalls {
+    pub mod control;
+    pub mod disturb;
+    pub mod honest;
+}
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -36,11 +31,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use broker::Broker;
 use control::{PauseDetector, paused_between};
 use honest::Sample;
+use stalls::{control, disturb, honest};
+use support::broker::Broker;
+use support::wire::Wire;
 use support::{Size, print_head};
-use wire::Wire;
 
 /// The flag that starts the probe client, followed by the broker's address and a duration.
 const PROBE_FLAG: &str = "--honest";

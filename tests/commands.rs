@@ -1,30 +1,20 @@
 //! Black-box tests of the client commands: exit codes, blocking and side effects.
 //! `tests/clients/commands.py` compares their output with that of Kafka's tools.
 
-mod support;
-
-#[path = "commands/access.rs"]
 mod access;
-#[path = "commands/durability.rs"]
 mod durability;
-#[path = "commands/figures.rs"]
 mod figures;
-#[path = "commands/members.rs"]
 mod members;
-#[path = "commands/secured.rs"]
 mod secured;
-#[path = "commands/security.rs"]
 mod security;
-#[path = "commands/shares.rs"]
 mod shares;
-#[path = "commands/transactions.rs"]
 mod transactions;
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
+use crate::support::{Broker, Scratch, system, wait_for};
 use serde_json::Value;
-use support::{Broker, Scratch, system, wait_for};
 use thalweg::runtime::probe::free_ports;
 
 const FAILED: Option<i32> = Some(1);
@@ -270,7 +260,7 @@ fn an_unresolvable_host_is_reported_with_the_setting_to_change() {
 
     let scratch = Scratch::new("commands-told");
     let data_dir = scratch.path("data");
-    let mut serve = support::serve(&data_dir, &["--cores", "1", "--allow-buffered"]);
+    let mut serve = crate::support::serve(&data_dir, &["--cores", "1", "--allow-buffered"]);
     serve.args(["--advertise", &format!("{NO_HOST}:9092")]);
     let broker = Broker::start_with_parser(&data_dir, serve, |result| {
         let (_, listens) = result.split_once("listens on")?;
@@ -426,7 +416,7 @@ fn consume_from_the_end_waits_for_new_records_and_stops_at_max_messages() {
     let mut sent = 0;
     wait_for("five records", || {
         let value = format!("new {sent}");
-        client.produce("t", 0, Some(support::batch_of(&[value.as_bytes()])));
+        client.produce("t", 0, Some(crate::support::batch_of(&[value.as_bytes()])));
         sent += 1;
         reader.try_wait().expect("ours").map(|_| ())
     });

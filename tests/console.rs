@@ -1,23 +1,14 @@
 //! Tests the console's server with real brokers: its start, guards, logins and the routes that
 //! speak the Kafka protocol.
 
-#[path = "console/browser.rs"]
 mod browser;
-#[path = "console/guards.rs"]
 mod guards;
-#[path = "console/login.rs"]
 mod login;
-#[path = "console/manage.rs"]
 mod manage;
-#[path = "console/mirror.rs"]
 mod mirror;
-#[path = "console/openapi.rs"]
 mod openapi;
-#[path = "console/routes.rs"]
 mod routes;
-#[path = "console/start.rs"]
 mod start;
-mod support;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -27,8 +18,8 @@ use std::time::Duration;
 use thalweg::runtime::probe::free_ports;
 use thalweg::tls::authority::Authority;
 
+use crate::support::{Broker, Scratch, system, wait_for};
 use browser::Browser;
-use support::{Broker, Scratch, system, wait_for};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 const SMALL: [&str; 3] = ["--cores", "2", "--dev"];

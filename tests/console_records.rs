@@ -1,19 +1,16 @@
 //! Tests of the console's API for records: browse, search, tail, export and produce.
 
-#[path = "console_records/api.rs"]
 mod api;
-#[path = "console_records/incomplete.rs"]
 mod incomplete;
-mod support;
 
 use serde_json::{Value, json};
 use thalweg::wire::batch::{BatchBuilder, Codec};
 use thalweg::wire::messages::DescribeProducersRequest;
 use thalweg::wire::messages::describe_producers_request::TopicRequest;
 
+use crate::support::client::{now, topic_name};
+use crate::support::{Broker, Scratch, batch_of, wait_for};
 use api::{Api, FLAGS, Node, values_of};
-use support::client::{now, topic_name};
-use support::{Broker, Scratch, batch_of, wait_for};
 
 fn numbers(range: std::ops::Range<i64>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
@@ -400,7 +397,7 @@ fn records_need_the_permissions_of_the_user() {
     std::fs::write(&config, properties).unwrap();
     let mut serve = std::process::Command::new(env!("CARGO_BIN_EXE_thalweg"));
     serve.arg("serve").args(FLAGS).arg("--config").arg(config);
-    support::system::die_with_parent(serve.arg("--data-dir").arg(scratch.path("data")));
+    crate::support::system::die_with_parent(serve.arg("--data-dir").arg(scratch.path("data")));
     let broker = Broker::start_at(&scratch.path("data"), serve, Some(plain));
     let [admin, ann, nobody] =
         [Some("admin:secret-1"), Some("ann:secret-2"), None].map(|login| Api {

@@ -1,7 +1,5 @@
 //! Black-box tests of the demo: its JSON output, and its cleanup however it exits.
 
-mod support;
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpStream};
@@ -9,8 +7,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use crate::support::{Scratch, system, wait_for};
 use serde_json::Value;
-use support::{Scratch, system, wait_for};
 
 fn demo(dir: &Path, flags: &[&str]) -> Child {
     command(dir, flags).spawn().expect("spawn failed")
@@ -118,7 +116,7 @@ fn check_console(output: &[String]) {
     let address: SocketAddr = address.expect("the console's address");
     let sum = |group: &str, field: &str| {
         let path = format!("/api/v1/group?name={group}");
-        let (_, body) = support::http::get(address, &path).ok()?;
+        let (_, body) = crate::support::http::get(address, &path).ok()?;
         let found: Value = serde_json::from_str(&body).ok()?;
         let offsets = found["offsets"].as_array()?.iter();
         let numbers = offsets.map(|it| it[field].as_str()?.parse::<u64>().ok());

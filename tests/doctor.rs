@@ -4,21 +4,16 @@
 //! mounts live in its private mount namespace. Tests that need root are otherwise reported as
 //! skipped.
 
-mod support;
-
-#[path = "doctor/addresses.rs"]
 mod addresses;
-#[path = "doctor/directories.rs"]
 mod directories;
-#[path = "doctor/peers.rs"]
 mod peers;
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::support::{Scratch, skip, system};
 use serde_json::Value;
-use support::{Scratch, skip, system};
 use thalweg::runtime::probe::free_ports;
 
 /// The exit code and JSON output of one `doctor` run.

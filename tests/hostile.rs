@@ -5,32 +5,24 @@
 //! acknowledged records must exist, the broker must be running, and the resources of the hostile
 //! clients must be released.
 //!
-//!     cargo test --test hostile -- --nocapture
-//!     THALWEG_HOSTILE_FRAMES=100000 cargo test --test hostile mutated -- --nocapture
-//!     THALWEG_HOSTILE_SEED=... cargo test --test hostile mutated       repeats a run
-
-mod support;
+//!     cargo test --test all hostile:: -- --nocapture
+//!     THALWEG_HOSTILE_FRAMES=100000 cargo test --test all hostile::mutated -- --nocapture
+//!     THALWEG_HOSTILE_SEED=... cargo test --test all hostile::mutated       repeats a run
 
 // Listed first because it waits for long timeouts, while the other tests can run.
-#[path = "hostile/absent.rs"]
 mod absent;
-#[path = "hostile/batches.rs"]
 mod batches;
-#[path = "hostile/crowds.rs"]
 mod crowds;
-#[path = "hostile/frames.rs"]
 mod frames;
-#[path = "hostile/mutate.rs"]
 mod mutate;
-#[path = "hostile/mutated.rs"]
 mod mutated;
 
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::client::Received;
+use crate::support::{Broker, Client, HonestClient, Scratch, serve, system, wait_for};
 use bytes::Bytes;
-use support::client::Received;
-use support::{Broker, Client, HonestClient, Scratch, serve, system, wait_for};
 use thalweg::wire::versions;
 
 const MIB: u64 = 1 << 20;

@@ -1,16 +1,14 @@
 //! Tests that `thalweg inspect` reports a data directory's contents and damage without changing it.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::client::records_of;
+use crate::support::{Broker, Scratch, batch_of, run_failing, system};
 use bytes::Bytes;
 use serde_json::Value;
-use support::client::records_of;
-use support::{Broker, Scratch, batch_of, run_failing, system};
 use thalweg::wire::ErrorCode;
 
 fn inspect(data_dir: &Path, flags: &[&str]) -> Command {
@@ -99,7 +97,7 @@ fn records_that_only_the_write_buffer_holds_are_reported() {
     let flags = [TWO_SHARDS, &["--override", "log.flush.interval.ms=1000"]].concat();
     let mut attempts = 0..;
     // The kill must come while the last write group is still open.
-    let (data_dir, json) = support::wait_for("a kill before the write", || {
+    let (data_dir, json) = crate::support::wait_for("a kill before the write", || {
         let data_dir = scratch.path(&format!("data-{}", attempts.next()?));
         let broker = Broker::start(&data_dir, &flags);
         let mut client = broker.connect();

@@ -1,14 +1,12 @@
 //! Metrics and health of a real broker, over HTTP.
 
-mod support;
-
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
-use support::http::get;
-use support::metric_names::assert_documented;
-use support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
+use crate::support::http::get;
+use crate::support::metric_names::assert_documented;
+use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 use thalweg::runtime::probe::free_ports;
 
 /// Starts a two-shard broker, with buffered I/O if necessary. Also returns its metrics address.

@@ -6,21 +6,11 @@
 //! untested can be added. `shell` blocks need several machines or root, so only the arguments of
 //! their `thalweg` commands are checked. `security` also runs the first one of its page.
 
-mod support;
-
-#[path = "readme/blocks.rs"]
 mod blocks;
-#[path = "readme/container.rs"]
 mod container;
-#[path = "readme/image.rs"]
 mod image;
-#[path = "readme/loadgen.rs"]
-mod loadgen;
-#[path = "readme/security.rs"]
 mod security;
-#[path = "readme/session.rs"]
 mod session;
-#[path = "readme/transcript.rs"]
 mod transcript;
 
 use std::collections::BTreeSet;
@@ -165,7 +155,7 @@ fn the_image_is_built_serves_and_stops_as_the_readme_says() {
     let examples = classify(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
     match container::Engine::find(&image::bases()) {
         Ok(engine) => container::check(&engine, &docker_lines(&examples.commands)),
-        Err(why) => support::skip::skipped("the container image", &why),
+        Err(why) => crate::support::skip::skipped("the container image", &why),
     }
 }
 

@@ -1,15 +1,13 @@
 //! `thalweg secure`, and the checks of certificates in `doctor`. tests/readme.rs starts the cluster
 //! of three that the manual describes.
 
-mod support;
-
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::support::{Scratch, skip, system, wait_for};
 use serde_json::Value;
-use support::{Scratch, skip, system, wait_for};
 use thalweg::base::WallMs;
 use thalweg::runtime::probe::free_ports;
 use thalweg::tls::authority::{Authority, Issued};

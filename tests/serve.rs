@@ -1,64 +1,37 @@
 //! Black-box tests of `thalweg serve`: clean shutdown, intact data after a restart on any number of
 //! cores, low CPU use when idle, and actionable startup errors.
 
-mod support;
-
-#[path = "serve/cluster.rs"]
 mod cluster;
-#[path = "serve/cluster_status.rs"]
 mod cluster_status;
-#[path = "serve/compaction.rs"]
 mod compaction;
-#[path = "serve/configuration.rs"]
 mod configuration;
-#[path = "serve/container.rs"]
 mod container;
-#[path = "serve/disks.rs"]
 mod disks;
-#[path = "serve/drivers.rs"]
 mod drivers;
-#[path = "serve/gateway.rs"]
 mod gateway;
-#[path = "serve/keep_alive.rs"]
 mod keep_alive;
-#[path = "serve/kept_data.rs"]
 mod kept_data;
-#[path = "serve/late_listeners.rs"]
 mod late_listeners;
-#[path = "serve/listeners.rs"]
 mod listeners;
-#[path = "serve/loggers.rs"]
 mod loggers;
-#[path = "serve/logs.rs"]
 mod logs;
-#[path = "serve/monitoring.rs"]
 mod monitoring;
-#[path = "serve/output.rs"]
 mod output;
-#[path = "serve/ports.rs"]
 mod ports;
-#[path = "serve/refusals.rs"]
 mod refusals;
-#[path = "serve/restores.rs"]
 mod restores;
-#[path = "serve/retention.rs"]
 mod retention;
-#[path = "serve/security.rs"]
 mod security;
-#[path = "serve/separate.rs"]
 mod separate;
-#[path = "serve/sizes.rs"]
 mod sizes;
-#[path = "serve/verify.rs"]
 mod verify;
-#[path = "serve/zero_copy.rs"]
 mod zero_copy;
 
 use std::time::{Duration, Instant};
 
+use crate::support::client::{Received, fetch_request, produce_request};
+use crate::support::{Broker, Client, Scratch, batch_of, system, wait_for};
 use bytes::Bytes;
-use support::client::{Received, fetch_request, produce_request};
-use support::{Broker, Client, Scratch, batch_of, system, wait_for};
 use thalweg::wire::client::decode;
 use thalweg::wire::messages::{FetchRequest, ProduceRequest};
 

@@ -1,12 +1,10 @@
 //! Tests of output that appears only on a terminal: colours, hints and the demo's progress bar.
 
-mod support;
-
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use support::terminal::{END, INTERRUPT, Terminal, run_on_terminal};
-use support::{Broker, Scratch, system};
+use crate::support::terminal::{END, INTERRUPT, Terminal, run_on_terminal};
+use crate::support::{Broker, Scratch, system};
 
 /// Builds a `thalweg` command that runs in `dir` without the caller's terminal settings.
 fn thalweg(dir: &Path, arguments: &[&str]) -> Command {

@@ -1,7 +1,5 @@
 //! Tests of `thalweg top` against a real broker, once and on a terminal.
 
-mod support;
-
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -12,8 +10,8 @@ use thalweg::tls::authority::Authority;
 use thalweg::wire::client::encode;
 use thalweg::wire::messages::MetadataRequest;
 
-use support::terminal::{INTERRUPT, Terminal};
-use support::{Broker, Scratch, batch_of, system, wait_for};
+use crate::support::terminal::{INTERRUPT, Terminal};
+use crate::support::{Broker, Scratch, batch_of, system, wait_for};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 const FLAGS: [&str; 5] = ["--dev", "--cores", "1", "--console", "127.0.0.1:0"];

@@ -1,8 +1,5 @@
 //! Checks that the files in `tuning/` parse and work as documented.
 
-mod support;
-
-#[path = "tuning/scripts.rs"]
 mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +8,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::{Broker, Scratch, batch_of, run_failing, serve, skip, system};
 use serde_json::Value;
-use support::{Broker, Scratch, batch_of, run_failing, serve, skip, system};
 use thalweg::admin::{BrokerKey, Named};
 
 fn tuning(name: &str) -> PathBuf {
@@ -149,7 +146,7 @@ fn the_image_start_script_reads_the_environment_and_prints_kafkas_ready_lines() 
         "Transitioning from RECOVERY to RUNNING",
         "Kafka Server started",
     ] {
-        support::wait_for(words, || broker.banner().contains(words).then_some(()));
+        crate::support::wait_for(words, || broker.banner().contains(words).then_some(()));
     }
     let manifest = fs::read_to_string(data.join("manifest.toml")).expect("it has one");
     let manifest: Value = serde_json::from_str(&manifest).expect("JSON");

@@ -1,11 +1,6 @@
 //! Tests the run order and reports of `loadgen versus`, `scale`, `results` and `limits` against
 //! running brokers.
 
-mod support;
-
-#[path = "readme/loadgen.rs"]
-mod loadgen;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,8 +8,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::thread;
 
+use crate::support::loadgen;
+use crate::support::{Broker, Client, Scratch};
 use serde_json::Value;
-use support::{Broker, Client, Scratch};
 use thalweg::wire::messages::MetadataRequest;
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
@@ -296,7 +292,7 @@ fn a_broker_is_compared_with_the_measured_limits() {
     let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     if errors.contains("measuring in") {
         let why = "the scratch directory has no direct I/O";
-        return support::skip::skipped("loadgen limits", why);
+        return crate::support::skip::skipped("loadgen limits", why);
     }
     assert!(output.status.success(), "{printed}\n{errors}");
     for share in ["% of the device's flushed rate", "% of one loopback"] {

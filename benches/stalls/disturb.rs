@@ -16,7 +16,7 @@ use thalweg::wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg::wire::messages::*;
 
-use super::wire::{Wire, topic_name};
+use crate::support::wire::{Wire, topic_name};
 
 /// The version of the large Produce.
 const LARGE_VERSION: i16 = 9;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use super::wire::Wire;
+use crate::support::wire::Wire;
 
 /// Requests per second.
 const RATE: u32 = 200;

@@ -1,10 +1,5 @@
 //! Runs the real broker as a child process and samples its resource usage.
 
-#![allow(
-    dead_code,
-    reason = "each bench is a crate of its own and uses what it needs"
-)]
-
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;

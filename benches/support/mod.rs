@@ -7,6 +7,9 @@
     reason = "each bench is a crate of its own and uses what it needs"
 )]
 
+pub mod broker;
+pub mod wire;
+
 use std::time::Instant;
 
 /// A benchmark's iteration count: small for a smoke test, full for measuring.

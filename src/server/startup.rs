@@ -191,10 +191,8 @@ fn run_failure(error: &RunError) -> Failure {
         RunError::Directory { .. } | RunError::Boot { .. } => Failure::data_dir(error.to_string()),
         #[cfg(feature = "faults")]
         RunError::Faults(_) => Failure::failed(error.to_string()),
-        RunError::Config(_)
-        | RunError::Pin { .. }
-        | RunError::System { .. }
-        | RunError::Executor(_) => Failure::unavailable(error.to_string()),
+        // Another package of a build may turn on the runtime's faults without ours.
+        _ => Failure::unavailable(error.to_string()),
     }
 }
 

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::secured::{PASSWORD, Secured, assert_fails, sasl, write};
-use super::support::Scratch;
-use super::support::terminal::{INTERRUPT, Terminal};
 use super::{FAILED, USAGE, command, run, run_ok, start};
+use crate::support::Scratch;
+use crate::support::terminal::{INTERRUPT, Terminal};
 
 fn json_of(secured: &Secured, args: &str) -> Value {
     serde_json::from_str(&secured.admin(&format!("{args} --output json"))).expect("JSON")

@@ -1,7 +1,7 @@
 //! `topic create --durability`, and what `topic describe` shows of it.
 
-use super::support::Scratch;
 use super::{USAGE, json, run, run_ok, start, start_with, unused_address};
+use crate::support::Scratch;
 
 fn check(address: &str, name: &str, flags: &str, expected: &str) {
     let create = format!("topic create {name} --partitions 1 {flags}");

@@ -12,10 +12,10 @@ use thalweg::wire::messages::{
 };
 
 use super::secured::Secured;
-use super::support::client::topic_name;
-use super::support::http::get;
-use super::support::{Scratch, batch_of, wait_for};
 use super::{json, run_ok, start, start_with};
+use crate::support::client::topic_name;
+use crate::support::http::get;
+use crate::support::{Scratch, batch_of, wait_for};
 
 fn rows(table: &str) -> Vec<Vec<&str>> {
     let rows = table.lines().map(|row| row.split_whitespace().collect());

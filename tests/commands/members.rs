@@ -6,8 +6,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use super::support::{Broker, Scratch, system, wait_for};
 use super::{command, json, run_ok, start_with, wait_for_output};
+use crate::support::{Broker, Scratch, system, wait_for};
 use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{DescribeGroupsRequest, GroupId};
 

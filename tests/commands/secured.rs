@@ -8,8 +8,8 @@ use std::time::Duration;
 use thalweg::runtime::probe::free_ports;
 use thalweg::tls::authority::Authority;
 
-use super::support::{Broker, Scratch, system};
 use super::{CommandOutput, run};
+use crate::support::{Broker, Scratch, system};
 
 pub const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 /// The password of `admin`, the only super user.

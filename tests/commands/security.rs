@@ -19,8 +19,8 @@ use thalweg::tls::rustls::crypto::ring::sign::any_eddsa_type;
 use thalweg::wire::messages::MetadataRequest;
 
 use super::secured::{PASSWORD, PROTOCOLS, Secured, assert_fails, sasl, write, write_keystore};
-use super::support::{Scratch, system, wait_for};
 use super::{TRY_AGAIN, command, wait_for_output};
+use crate::support::{Scratch, system, wait_for};
 
 const CONFIG: Option<i32> = Some(78);
 
@@ -83,8 +83,8 @@ fn a_wrong_protocol_for_the_port_is_reported_with_the_right_one() {
     let config = ConnectionConfig {
         client_id: "test",
         software: "thalweg-loadgen",
-        connect_timeout: super::support::TIMEOUT,
-        timeout: super::support::TIMEOUT,
+        connect_timeout: crate::support::TIMEOUT,
+        timeout: crate::support::TIMEOUT,
     };
 
     for ours in PROTOCOLS {

@@ -4,8 +4,8 @@ use serde_json::json;
 use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
 
-use super::support::{Scratch, wait_for};
 use super::{FAILED, json, run, run_ok, start};
+use crate::support::{Scratch, wait_for};
 
 const GROUP: GroupId = GroupId(StrBytes::from_static_str("g"));
 const TOPIC: TopicName = TopicName(StrBytes::from_static_str("t"));

@@ -8,9 +8,9 @@ use thalweg::wire::messages::{
     InitProducerIdResponse, TopicName, TransactionalId,
 };
 
-use super::support::client::produce_request;
-use super::support::{Client, Scratch, wait_for};
 use super::{FAILED, json, run, run_ok, start};
+use crate::support::client::produce_request;
+use crate::support::{Client, Scratch, wait_for};
 
 /// The error code PRODUCER_FENCED.
 const FENCED: i16 = 90;

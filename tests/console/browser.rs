@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use thalweg::tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::support::TIMEOUT;
+use crate::support::TIMEOUT;
 
 pub const JSON: &str = "Content-Type: application/json\r\n";
 

@@ -5,8 +5,8 @@ use std::io::{BufReader, Read, Write};
 use serde_json::json;
 
 use super::browser::{JSON, Reply, changes};
-use super::support::{Broker, Scratch, batch_of, serve, system};
 use super::{ANY_PORT, Node, SMALL};
+use crate::support::{Broker, Scratch, batch_of, serve, system};
 
 #[test]
 fn foreign_hosts_origins_and_content_types_are_refused_and_change_nothing() {

@@ -5,8 +5,8 @@ use serde_json::json;
 use thalweg::tls::TlsSettings;
 
 use super::browser::{Browser, acl, changes, column};
-use super::support::wait_for;
 use super::{ANY_PORT, Node, PASSWORD};
+use crate::support::wait_for;
 
 /// The routes that are about the cluster, the topic `orders` or the group `billing`.
 const GUARDED: [&str; 15] = [

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::browser::{Browser, column};
-use super::support::batch_of;
 use super::{ANY_PORT, Node};
+use crate::support::batch_of;
 
 const UNCONFIRMED: (u16, &str) = (409, "confirmation_required");
 

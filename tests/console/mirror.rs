@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::browser::{Browser, acl, column};
 use super::openapi::mismatches_of_get;
-use super::support::{batch_of, system, wait_for};
 use super::{ANY_PORT, Node, PASSWORD, THALWEG};
+use crate::support::{batch_of, system, wait_for};
 
 /// Lets the mirror use the PLAINTEXT listener.
 const OPEN_TO_MIRROR: &str = "allow.everyone.if.no.acl.found=true";

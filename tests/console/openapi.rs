@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::browser::{Browser, acl, column};
-use super::support::wait_for;
 use super::{ANY_PORT, Node, PASSWORD};
+use crate::support::wait_for;
 
 struct Description(Value);
 

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use thalweg::runtime::probe::free_ports;
 
 use super::browser::{Browser, JSON, column};
-use super::support::{Broker, Scratch, batch_of, serve, wait_for};
 use super::{ANY_PORT, Node, THALWEG};
+use crate::support::{Broker, Scratch, batch_of, serve, wait_for};
 
 #[test]
 fn a_topic_is_created_and_described_and_bad_requests_get_clear_errors() {

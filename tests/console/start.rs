@@ -7,8 +7,8 @@ use serde_json::Value;
 use thalweg::runtime::probe::free_ports;
 
 use super::browser::Browser;
-use super::support::{Broker, Scratch, run_failing, serve};
 use super::{ANY_PORT, Node, SMALL, secured_command};
+use crate::support::{Broker, Scratch, run_failing, serve};
 
 #[test]
 fn a_broker_starts_although_the_default_port_is_taken() {

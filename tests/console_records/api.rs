@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
-use super::support::{Broker, Client, Scratch, TIMEOUT, wait_for};
+use crate::support::{Broker, Client, Scratch, TIMEOUT, wait_for};
 
 pub const FLAGS: [&str; 5] = ["--dev", "--cores", "1", "--console", "127.0.0.1:0"];
 

@@ -12,8 +12,8 @@ use thalweg::wire::messages::*;
 
 use super::api::{Api, Node, values_of};
 use super::numbers;
-use super::support::client::{now, produce_request, topic_name};
-use super::support::{Scratch, batch_of, system, wait_for};
+use crate::support::client::{now, produce_request, topic_name};
+use crate::support::{Scratch, batch_of, system, wait_for};
 
 /// Writes `values` in a transaction of its own, and leaves it open if `commits` is `None`.
 fn transact(node: &mut Node, values: &[&str], commits: Option<bool>) {

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use super::support::{Broker, Scratch};
 use super::{doctor, free_port, run_doctor};
+use crate::support::{Broker, Scratch};
 
 /// Extracts the flags of a suggested `thalweg serve` command, which `doctor` also accepts.
 fn flags_of(fix: &str) -> Vec<&str> {
@@ -125,7 +125,7 @@ fn a_shard_port_in_use_is_found_and_the_fix_avoids_it() {
 
 /// Returns a free port, and a listener that occupies the next port.
 fn with_neighbour() -> (u16, TcpListener) {
-    super::support::wait_for("two ports in a row", || {
+    crate::support::wait_for("two ports in a row", || {
         let first = free_port();
         let held = TcpListener::bind(("127.0.0.1", first.checked_add(1)?)).ok()?;
         Some((first, held))

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::support::{Broker, Scratch, run_failing, skip, system};
 use super::{doctor, doctor_after, has_root, run_doctor};
+use crate::support::{Broker, Scratch, run_failing, skip, system};
 
 #[test]
 fn a_directory_on_tmpfs_is_found_and_the_fix_uses_a_disk() {

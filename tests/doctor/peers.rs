@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use super::support::{Scratch, system, wait_for};
 use super::{DoctorReport, doctor, free_port, free_ports, run_doctor};
+use crate::support::{Scratch, system, wait_for};
 
 /// The first of two nodes, which waits for the other.
 struct Node {

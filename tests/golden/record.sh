@@ -13,7 +13,7 @@ shift
 ONLY=" $* "
 CACHE=${THALWEG_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/thalweg}
 TARGET=${CARGO_TARGET_DIR:-$PWD/target}
-LOADGEN=${LOADGEN:-$TARGET/trial/loadgen}
+LOADGEN=${LOADGEN:-$TARGET/release/loadgen}
 FRANZ=${FRANZ:-$TARGET/tests/go/franz}
 JARS=$CACHE/kafka-tools-4.4.0
 CLASSES="$JARS/*:$CACHE/applications-3/*"

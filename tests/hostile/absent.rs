@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use thalweg::base::limits::STALLED_SEND_WAIT;
 use thalweg::wire::client::encode;
 
-use super::support::client::{Received, fetch_request};
-use super::support::{Client, batch_of, wait_for};
 use super::{HONEST_WAIT, Harness, MIB, framed};
+use crate::support::client::{Received, fetch_request};
+use crate::support::{Client, batch_of, wait_for};
 
 /// The idle timeout, which also applies in mid-request. Short enough to test both timeouts in one
 /// run.

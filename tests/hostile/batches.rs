@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use thalweg::wire::batch::{BatchBuilder, BatchHeader, Codec};
 
-use super::support::client::{Received, now, produce_request};
-use super::support::{Client, TIMEOUT, batch_of, wait_for};
 use super::{CACHE_BYTES, Harness, MIB, reply_on};
+use crate::support::client::{Received, now, produce_request};
+use crate::support::{Client, TIMEOUT, batch_of, wait_for};
 
 const CORRUPT: i16 = 2;
 const INVALID_RECORD: i16 = 87;

@@ -8,9 +8,9 @@ use socket2::SockRef;
 use thalweg::wire::client::{correlation_id, decode, encode};
 use thalweg::wire::messages::{MetadataRequest, ProduceRequest};
 
-use super::support::client::{Received, fetch_request, produce_request};
-use super::support::{Client, batch_of, system, wait_for};
 use super::{CACHE_BYTES, Harness, MIB, frame, reply_on};
+use crate::support::client::{Received, fetch_request, produce_request};
+use crate::support::{Client, batch_of, system, wait_for};
 
 /// The number of idle connections to open, if the descriptor limit allows.
 const IDLE: usize = 10_000;

@@ -11,9 +11,9 @@ use thalweg::wire::messages::produce_request::PartitionProduceData;
 use thalweg::wire::messages::{ApiVersionsRequest, MetadataRequest};
 use thalweg::wire::versions::APIS;
 
-use super::support::client::{Received, fetch_request, produce_request, topic_name};
-use super::support::{Client, batch_of};
 use super::{Harness, MIB, frame, framed, reply_on};
+use crate::support::client::{Received, fetch_request, produce_request, topic_name};
+use crate::support::{Client, batch_of};
 
 const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;

@@ -12,7 +12,7 @@ use thalweg::wire::{
 
 use super::batches::update_crc;
 use super::framed;
-use super::support::client::{fetch_request, now, produce_request};
+use crate::support::client::{fetch_request, now, produce_request};
 
 pub const TOPIC: &str = "target";
 pub const PARTITIONS: i32 = 3;

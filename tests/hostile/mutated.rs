@@ -17,9 +17,9 @@ use thalweg::wire::shares::{
 use thalweg::wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 
 use super::mutate::{Outcome, PARTITIONS, TOPIC, api_versions, generate, predict};
-use super::support::client::Received;
-use super::support::{Client, from_environment};
 use super::{Harness, MIB};
+use crate::support::client::Received;
+use crate::support::{Client, from_environment};
 
 /// The maximum number of frames per connection.
 const FRAMES_PER_CONNECTION: usize = 16;

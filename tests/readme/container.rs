@@ -13,8 +13,8 @@ use serde_json::Value;
 use thalweg::runtime::probe::free_ports;
 
 use super::image::{self, values};
-use super::support::{Scratch, system, wait_for};
 use super::{ROOT, THALWEG};
+use crate::support::{Scratch, system, wait_for};
 
 /// Text that the broker prints once it is ready.
 const READY_TEXT: &str = "started in";

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use thalweg::runtime::probe::free_ports;
 
 use super::blocks::split;
-use super::support::{Scratch, broker::tail, system};
 use super::{ROOT, THALWEG};
+use crate::support::{Scratch, broker::tail, system};
 
 const HOSTS: &str = "--hosts localhost,localhost,localhost";
 

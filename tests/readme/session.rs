@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 
-use super::support::{Broker, Scratch, skip, system};
 use super::{INSTALLED, ROOT, Rule, THALWEG, loadgen, transcript};
+use crate::support::{Broker, Scratch, skip, system};
 
 /// The broker address used in README.
 const LISTEN: &str = "localhost:9092";

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use thalweg::runtime::probe::free_ports;
 
-use super::support::{Scratch, system, wait_for};
+use crate::support::{Scratch, system, wait_for};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 

@@ -11,9 +11,9 @@ use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
-use super::support::http::get;
-use super::support::metric_names::assert_documented;
-use super::support::wait_for;
+use crate::support::http::get;
+use crate::support::metric_names::assert_documented;
+use crate::support::wait_for;
 
 fn check_metrics(nodes: &Nodes) {
     let at = SocketAddr::from(([127, 0, 0, 1], nodes.ports[2][0]));

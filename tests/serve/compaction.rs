@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use super::CORES_2;
-use super::support::{Broker, Scratch, wait_for};
+use crate::support::{Broker, Scratch, wait_for};
 
 /// Runs a `thalweg` client command, asserts that it succeeds, and returns its stdout.
 fn run(broker: &Broker, words: &str, input: &str) -> String {

@@ -7,8 +7,8 @@ use std::process::Command;
 use thalweg::wire::ErrorCode;
 use thalweg::wire::messages::DescribeLogDirsRequest;
 
-use super::support::client::Received;
-use super::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
+use crate::support::client::Received;
+use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 
 const CONFIG: Option<i32> = Some(78);
 

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use thalweg::runtime::probe::{free_ports, processors};
 
-use super::support::http::get;
-use super::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};
+use crate::support::http::get;
+use crate::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};
 
 /// Returns the CPUs that the thread of the first core may use, and those of the process.
 fn affinity(flags: &[&str]) -> (String, String) {

@@ -16,9 +16,9 @@ use thalweg::wire::ErrorCode;
 use thalweg::wire::messages::DeleteTopicsRequest;
 
 use super::number;
-use super::support::client::topic_name;
-use super::support::http::get;
-use super::support::{Broker, Client, Scratch, batch_of, run_failing, skip, system, wait_for};
+use crate::support::client::topic_name;
+use crate::support::http::get;
+use crate::support::{Broker, Client, Scratch, batch_of, run_failing, skip, system, wait_for};
 
 const ONE_SHARD: &[&str] = &["--cores", "1", "--shards", "1"];
 

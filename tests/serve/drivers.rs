@@ -4,7 +4,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 
-use super::support::{Broker, Scratch, batch_of, serve, system};
+use crate::support::{Broker, Scratch, batch_of, serve, system};
 
 const FLAGS: &[&str] = &["--cores", "2", "--allow-buffered"];
 

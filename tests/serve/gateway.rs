@@ -14,7 +14,7 @@ use std::thread;
 use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 
-use super::support::{Broker, Client, Scratch, skip, system, wait_for};
+use crate::support::{Broker, Client, Scratch, skip, system, wait_for};
 
 const PORT: u16 = 9092;
 /// The addresses of the gateway, another client and the container, for IPv4 and IPv6.

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::CORES_2;
-use super::support::{Broker, Scratch, wait_for};
+use crate::support::{Broker, Scratch, wait_for};
 
 /// The timer code in `/proc/net/tcp` for timers other than retransmission, such as keepalive.
 const KEEP_ALIVE_TIMER: &str = "02";

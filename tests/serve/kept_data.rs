@@ -10,7 +10,7 @@ use std::process::Command;
 use serde_json::{Map, Value};
 use thalweg::wire::batch::BatchHeader;
 
-use super::support::{Broker, Client, Scratch, skip, wait_for};
+use crate::support::{Broker, Client, Scratch, skip, wait_for};
 
 /// Returns a partition's start offset, end offset, and a checksum over its batches.
 fn summarize(client: &mut Client, topic: &str, partition: i32) -> (i64, i64, u32) {

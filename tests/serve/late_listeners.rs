@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
 
 use super::listeners::{address, advertised};
-use super::support::client::Received;
-use super::support::{Broker, Client, Scratch, batch_of};
+use crate::support::client::Received;
+use crate::support::{Broker, Client, Scratch, batch_of};
 
 const FIRST: &str = "PLAINTEXT://127.0.0.1:0";
 const MAP: &str = "listener.security.protocol.map=EXTRA:PLAINTEXT";

@@ -14,7 +14,7 @@ use thalweg::wire::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
 };
 
-use super::support::{Broker, Client, Scratch, batch_of, run_failing, system};
+use crate::support::{Broker, Client, Scratch, batch_of, run_failing, system};
 
 const NAMES: &str = "controller.listener.names=CONTROLLER\n\
                      listener.security.protocol.map=CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,\

@@ -12,7 +12,7 @@ use thalweg::wire::messages::incremental_alter_configs_request::{
 };
 use thalweg::wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
-use super::support::{Broker, Client, Scratch, serve, wait_for};
+use crate::support::{Broker, Client, Scratch, serve, wait_for};
 
 const LOGGER: i8 = 8;
 const BROKER_ID: StrBytes = StrBytes::from_static_str("1000");

@@ -7,8 +7,8 @@ use std::process::{Child, Stdio};
 
 use thalweg::runtime::probe::free_ports;
 
-use super::support::http::get;
-use super::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};
+use crate::support::http::get;
+use crate::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};
 
 /// Starts a broker whose log pipe is not read, and makes it log until it drops lines. Returns the
 /// process and its address.

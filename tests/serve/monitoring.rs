@@ -11,8 +11,8 @@ use thalweg::runtime::probe::free_ports;
 use thalweg::tls::authority::Authority;
 
 use super::cluster::Nodes;
-use super::support::http::get;
-use super::support::{Broker, Scratch, TIMEOUT, system};
+use crate::support::http::get;
+use crate::support::{Broker, Scratch, TIMEOUT, system};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 

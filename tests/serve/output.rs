@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::support::{Broker, Client, Scratch, serve, wait_for};
+use crate::support::{Broker, Client, Scratch, serve, wait_for};
 
 /// Starts a broker and returns its banner once that contains `last`.
 fn banner(name: &str, flags: &[&str], last: &str) -> String {

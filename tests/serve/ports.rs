@@ -6,8 +6,8 @@ use std::process::Command;
 
 use thalweg::wire::messages::MetadataRequest;
 
-use super::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system};
 use super::{SHUTDOWN_SECONDS_MAX, number};
+use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system};
 
 const PORTS: &[&str] = &[
     "--listener-layout",

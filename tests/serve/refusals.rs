@@ -6,7 +6,7 @@ use std::process::Command;
 
 use thalweg::runtime::probe::free_ports;
 
-use super::support::{Broker, Scratch, run_failing, serve, system};
+use crate::support::{Broker, Scratch, run_failing, serve, system};
 
 const UNAVAILABLE: Option<i32> = Some(69);
 const DATA_DIR: Option<i32> = Some(73);

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::support::{Broker, Scratch, batch_of, run_failing, serve};
+use crate::support::{Broker, Scratch, batch_of, run_failing, serve};
 
 const FLAGS: &[&str] = &["--dev", "--cores", "2", "--shards", "2"];
 

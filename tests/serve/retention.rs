@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use thalweg::wire::batch::BatchBuilder;
 
-use super::support::client::now;
-use super::support::{Broker, Scratch, wait_for};
+use crate::support::client::now;
+use crate::support::{Broker, Scratch, wait_for};
 
 #[test]
 fn old_records_that_are_copied_stay_for_the_interval_and_a_reader_gets_them() {

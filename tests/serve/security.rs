@@ -18,8 +18,8 @@ use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::listeners::start;
-use super::support::http::get;
-use super::support::{Broker, Client, Scratch, run_failing, system, wait_for};
+use crate::support::http::get;
+use crate::support::{Broker, Client, Scratch, run_failing, system, wait_for};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Every secret of these tests contains this text.

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 use thalweg::runtime::probe::free_ports;
 
-use super::support::{Scratch, system, wait_for};
+use crate::support::{Scratch, system, wait_for};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::support::{Broker, Client, Scratch, batch_of};
+use crate::support::{Broker, Client, Scratch, batch_of};
 
 const MIB: u64 = 1 << 20;
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::cluster::Nodes;
-use super::support::{Client, batch_of, wait_for};
+use crate::support::{Client, batch_of, wait_for};
 
 /// The generator polynomial of CRC-32C. XORing it into any bytes leaves their checksum unchanged.
 const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
@@ -198,7 +198,7 @@ fn writes_retention_and_compaction_raise_no_alarm_and_the_rate_is_kept() {
         let started = Instant::now();
         let (nodes, lines, is_done) = (&nodes, &lines, &is_done);
         scope.spawn(move || {
-            while !is_done.load(Ordering::Relaxed) && started.elapsed() < super::support::TIMEOUT {
+            while !is_done.load(Ordering::Relaxed) && started.elapsed() < crate::support::TIMEOUT {
                 produce(nodes, "latest --key-separator :", lines);
                 produce(nodes, "brief", lines);
             }

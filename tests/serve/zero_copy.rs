@@ -7,9 +7,9 @@ use thalweg::runtime::probe::free_ports;
 use thalweg::runtime::real::Driver;
 
 use super::cluster::Nodes;
-use super::support::client::{Received, fetch_request};
-use super::support::http::get;
-use super::support::{Broker, Scratch, batch_of, skip, wait_for};
+use crate::support::client::{Received, fetch_request};
+use crate::support::http::get;
+use crate::support::{Broker, Scratch, batch_of, skip, wait_for};
 
 const FORCED: [&str; 2] = ["--override", "zero.copy.send=on"];
 /// The metric for zero-copy sends that the kernel copied, which on loopback is all of them.

@@ -113,7 +113,7 @@ step_glommio() {
     cargo clippy "${CHECKED[@]}" --features "$features,thalweg/faults" --test glommio_driver \
         --bin thalweg -- -D warnings &&
         cargo test "${TESTED[@]}" --features "$features" --test glommio_driver &&
-        cargo test "${TESTED[@]}" --features "$features" --test serve --test demo \
+        cargo test "${TESTED[@]}" --features "$features" --test all \
             -- glommio on_each_driver &&
         cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-glommio" &&
         try_glommio

@@ -14,8 +14,8 @@ step released_api ci    240 idle python3 "the library's API is compatible, and t
 after released_api lints
 
 # These checks have their own target directory, because cargo locks it while they run.
-CHECKED=(--locked -q --workspace --target-dir "$TARGET/lint"
-    --config 'profile.dev.package."*".opt-level=0')
+LINT_OPTIONS=(--locked --target-dir "$TARGET/lint" --config profile.dev.debug=false)
+CHECKED=("${LINT_OPTIONS[@]}" --workspace)
 
 step_format() {
     cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check
@@ -40,7 +40,8 @@ step_python_lint() {
 }
 
 step_shell_lint() {
-    shellcheck --external-sources --check-sourced tests/run .ci/run tests/runner/fake_run \
+    shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
+        tests/run .ci/run tests/runner/fake_run \
         tuning/packages/debian/preinst
 }
 
@@ -58,10 +59,11 @@ run_eslint() { # the folder of its config, and what to check
 
 step_js_types() { "$CACHE/browser/node_modules/.bin/tsc" --project tests/browser; }
 
-# The second pass has the features of a release build, which most runs do not make.
-step_lints() {
-    cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings &&
-        cargo clippy "${CHECKED[@]}" --bin thalweg -- -D warnings
+step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings && check_programs; }
+
+# Most runs make no release build, so only this shows that the code compiles without the tests' hooks.
+check_programs() { # options for cargo
+    cargo clippy "${LINT_OPTIONS[@]}" -p thalweg -p loadgen "$@" -- -D warnings
 }
 
 step_api_checker() {
@@ -69,11 +71,10 @@ step_api_checker() {
         python3 -B tests/api/test_compare.py
 }
 
+# After the step `lints`, cargo only lists the crates that it has checked.
 step_released_api() {
     local commit
-    cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" || return 1
-    # The released load generators use the root package.
-    (cd "$SCRATCH" && cargo add -q --offline -p loadgen --path .) || return 1
+    check_programs --message-format json-render-diagnostics >"$SCRATCH/checked.json" || return 1
     for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_FIRST"; do
         RELEASED=$commit check_released_loadgen || return
     done
@@ -82,12 +83,9 @@ step_released_api() {
     python3 -B tests/api/compare.py "$SCRATCH/released" . "$SCRATCH/checked.json" $API_MODULES
 }
 
-# Checks a copy of this tree in which loadgen has its released source. Deprecated names only warn.
 check_released_loadgen() {
+    local source=$SCRATCH/loadgen-$RELEASED
     released_commit >/dev/null || return
-    rm -r "$SCRATCH/loadgen/src" &&
-        git archive "$RELEASED" loadgen/src | tar -xm -C "$SCRATCH" || return 1
-    # With a test among the targets, the dependencies are those that clippy has already checked.
-    cargo check "${CHECKED[@]}" --manifest-path "$SCRATCH/Cargo.toml" --bin loadgen --test tidy \
-        --message-format json-render-diagnostics >"$SCRATCH/checked.json"
+    mkdir "$source" && git archive "$RELEASED:loadgen" | tar -x -C "$source" &&
+        python3 -B tests/api/released_loadgen.py "$source" "$SCRATCH/checked.json"
 }

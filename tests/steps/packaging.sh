@@ -57,7 +57,7 @@ step_installed() {
 # By docker, or by what CONTAINER_ENGINE names (podman); CONTAINER_BUILD_OPTIONS are for its `build`.
 step_container() {
     local said=$SCRATCH/container.log
-    tested readme the_image_is_built --nocapture >"$said" 2>&1
+    tested all readme::the_image_is_built --nocapture >"$said" 2>&1
     local status=$?
     cat "$said"
     [ "$status" = 0 ] || return "$status"

@@ -23,7 +23,7 @@ have() { command -v "$1" >/dev/null 2>&1 || [ -x "/usr/sbin/$1" ] || [ -x "/sbin
 is_available() { # a need of a step
     case $1 in
         root) is_root ;;
-        release) cmp -s "$TARGET"/{trial,tests}/thalweg ;;
+        release) cmp -s "$TARGET"/{release,tests}/thalweg ;;
         python) "$CACHE/venv/bin/python" -c \
             'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
@@ -202,36 +202,43 @@ install_prometheus() {
 # An install step depends on the network; one more try, and its own message if that fails too.
 twice() { "$@" || { echo "once more: $*"; sleep 5; "$@"; }; }
 
-# Cargo rebuilds a dependency for each set of features, so every step selects the same packages.
 # TESTED has the volatile disk and the planted bugs. TRIED is the broker as users get it.
 TESTED=(--locked --profile sim --workspace --features thalweg/faults)
-TRIED=(--locked -q --profile trial -p thalweg -p loadgen --bench instructions)
-# A panic names its line without debug information, and incremental state slows a first build.
-export CARGO_PROFILE_SIM_DEBUG=${CARGO_PROFILE_SIM_DEBUG:-false}
+TRIED=(--locked --profile release -p thalweg -p loadgen --bench instructions)
+# Incremental state slows a first check.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+# Cargo does not rebuild when this wrapper changes, so commands without it reuse the artefacts. It
+# runs the user's own wrapper, such as sccache.
+if [[ ${RUSTC_WRAPPER:-} != */tests/steps/rustc-wrapper ]]; then
+    export THALWEG_RUSTC_WRAPPER=${RUSTC_WRAPPER:-}
+    export RUSTC_WRAPPER=$PWD/tests/steps/rustc-wrapper
+fi
 
-# Runs a test program, which is built first. A library's unit tests are named by their crate.
 tested() { # the name of a test program, and its arguments
-    local program target=(--test "$1") said=$SCRATCH/built.$BASHPID
-    [ -f "tests/$1.rs" ] || [ -f "tests/simulator/tests/$1.rs" ] || target=(--lib)
-    cargo test "${TESTED[@]}" "${target[@]}" --no-run >"$said" 2>&1 || { cat "$said"; return 1; }
-    program=$(sed -n "s|^ *Executable .* (\(.*/$1-[^/]*\))\$|\1|p" "$said")
-    [ -n "$program" ] || { echo "cargo has no test $1"; return 1; }
-    "$program" "${@:2}"
+    runs_a_test cargo test "${TESTED[@]}" --test "$1" -- "${@:2}"
+}
+
+# A test program succeeds if its filter selects nothing, which would hide a renamed test.
+runs_a_test() { # a command
+    local output=$SCRATCH/tested.$BASHPID
+    "$@" | tee "$output" || return 1
+    grep -q '^running [1-9]' "$output" || { echo "no test is selected by: $*"; return 1; }
 }
 
 # The programs are copied, because a build by hand would replace them during the run. A test among
 # the targets gives the dependencies the same features as in all other builds.
 step_build() {
+    local simulations=()
+    ! includes_tier default || simulations=(--test broker --test random_clusters)
     mkdir -p "$TARGET/tests" &&
-        cargo test "${TESTED[@]}" -q --no-run --lib --test tidy &&
-        cargo build "${TESTED[@]}" -q --bin thalweg --bin rig --test tidy &&
+        cargo test "${TESTED[@]}" --no-run --lib --test tidy "${simulations[@]}" &&
+        cargo build "${TESTED[@]}" --bin thalweg --bin rig --test tidy &&
         cp "$TARGET"/sim/{thalweg,rig} "$TARGET/tests/" &&
         cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-faults"
 }
 
 step_build_tests() {
-    cargo build "${TESTED[@]}" -q --bins --tests &&
+    cargo build "${TESTED[@]}" --bins --tests &&
         cp "$TARGET"/sim/{differential,loadgen} "$TARGET/tests/"
 }
 
@@ -240,8 +247,8 @@ step_build_tests() {
 step_build_release() {
     mkdir -p "$TARGET/tests" &&
         PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen &&
-        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET/tests/" &&
-        has_no_simulator "$TARGET/trial/thalweg"
+        cp "$TARGET"/release/{thalweg,loadgen} "$TARGET/tests/" &&
+        has_no_simulator "$TARGET/release/thalweg"
 }
 
 # The library exports `runtime::sim`, so it is compiled, but the linker must drop all of it. The

@@ -9,6 +9,8 @@ step cluster_tests ci       420 idle   - 'the scripted tests of simulated cluste
 step simulator     ci       180 idle   - 'seeds of simulated brokers, clusters and journal crashes'
 step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
 step migrations    ci       120 idle   - 'two simulated clusters and the mirror, scripted and from seeds'
+step allocations   ci        60 idle   - 'fuzzed decoders and a simulated broker use bounded memory'
+step replay_seeds  ci        30 idle   - 'tests/replay repeats a seed of each simulation'
 step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
 step hours         rotating 120 idle   - 'memory and disk use stay bounded in a long simulated run'
 step mutated       rotating  60 shared - 'a live broker answers mutated frames as predicted'
@@ -18,7 +20,7 @@ step_tidy() { tested tidy; }
 # The simulated brokers and clusters have steps of their own, which can run beside others.
 step_unit_tests() { cargo_test --lib --exclude simulator; }
 
-step_cargo_tests() { cargo_test --bins --test '*' --bench '*'; }
+step_cargo_tests() { cargo_test --bins --test '*' --bench '*' --exclude simulator --exclude tidy; }
 
 # In CI, a test that lacks a tool fails. The container image has a step of its own.
 cargo_test() { # the targets
@@ -34,15 +36,21 @@ cargo_test() { # the targets
     return "$status"
 }
 
-# The random runs are in the steps `simulator`, `clusters` and `migrations`.
-step_shard_tests() {
-    THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster:: --skip broker::random \
-        --skip mirror::scripted --skip mirror::random_
-}
+step_shard_tests() { THALWEG_FUZZ_SEED=$SEED tested broker; }
 
-step_cluster_tests() {
-    THALWEG_FUZZ_SEED=$SEED tested simulator cluster:: --skip random_clusters \
-        --skip cluster::chance::a_cluster
+# The step `simulator` runs the skipped test with more seeds.
+step_cluster_tests() { THALWEG_FUZZ_SEED=$SEED tested cluster --skip chance::a_cluster; }
+
+# Both programs count allocations. The step `hours` runs the second at a larger size.
+step_allocations() { THALWEG_FUZZ_SEED=$SEED tested wire_fuzz && tested hours; }
+
+step_replay_seeds() {
+    local names name
+    names=$(tests/replay --list) || return 1
+    for name in $names; do
+        runs_a_test tests/replay "$name" 1 || return 1
+    done
+    ! tests/replay unknown 1 && ! tests/replay cluster one
 }
 
 # A failing seed is printed with the command that repeats it.
@@ -52,11 +60,10 @@ step_simulator() {
     THALWEG_CRASH_STATES=$CRASH_STATES tested journal_crash --nocapture \
         >"$SCRATCH/journal_crash.log" 2>&1 &
     states=$!
-    THALWEG_SIM_SEEDS=$SIM_SEEDS tested simulator --nocapture broker::random
+    THALWEG_SIM_SEEDS=$SIM_SEEDS tested random_brokers --nocapture
     status=$?
     # Three nodes take longer than one.
-    THALWEG_SIM_SEEDS=$((SIM_SEEDS / 2)) tested simulator --nocapture \
-        cluster::chance::a_cluster || status=1
+    THALWEG_SIM_SEEDS=$((SIM_SEEDS / 2)) tested cluster --nocapture chance::a_cluster || status=1
     wait "$states" || status=1
     cat "$SCRATCH/journal_crash.log"
     return "$status"
@@ -65,7 +72,7 @@ step_simulator() {
 # One process per core. One begins at SEED. The other begins at 0, except in the long run, where all
 # seeds are fresh.
 step_clusters() {
-    local test=(simulator --nocapture random_clusters) first=0 other status
+    local test=(random_clusters --nocapture) first=0 other status
     if [ -n "${THALWEG_LONG:-}" ]; then
         # For thousands of seeds, the longer build of an optimised simulator pays off.
         local TESTED=(--locked --profile seeds -p simulator)
@@ -82,14 +89,14 @@ step_clusters() {
 }
 
 step_migrations() {
-    tested simulator mirror::scripted mirror::random_runs_notice &&
+    tested mirror --skip random_migrations &&
         THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$MIGRATION_SEEDS \
-            tested simulator --nocapture random_migrations
+            tested mirror --nocapture random_migrations
 }
 
 step_scale() {
     THALWEG_SIM_NODES=$SCALE_NODES THALWEG_SIM_BALANCED_NODES=$SCALE_BALANCED_NODES \
-        tested simulator --nocapture cluster::scale
+        tested cluster --nocapture scale::
 }
 
 step_hours() {
@@ -99,5 +106,5 @@ step_hours() {
 
 step_mutated() {
     THALWEG_HOSTILE_FRAMES=$HOSTILE_FRAMES THALWEG_HOSTILE_SEED=$SEED \
-        tested hostile mutated --nocapture
+        tested all hostile::mutated --nocapture
 }

@@ -1,15 +1,11 @@
 //! Shared helpers for tests of a real broker: process control, a blocking client, and a
 //! well-behaved background client whose acknowledged records are verified at the end.
-#![allow(
-    dead_code,
-    unused_imports,
-    reason = "each test program uses a part of it"
-)]
 
 pub mod broker;
 pub mod client;
 pub mod honest;
 pub mod http;
+pub mod loadgen;
 pub mod metric_names;
 pub mod skip;
 pub mod system;

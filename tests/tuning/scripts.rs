@@ -3,8 +3,8 @@
 
 use std::process::{Command, Stdio};
 
-use super::support::{Scratch, skip, system};
 use super::tuning;
+use crate::support::{Scratch, skip, system};
 
 /// Runs the shell `lines` as root in private mount and network namespaces, and returns their
 /// stdout. Returns `None` and reports a skip without root.

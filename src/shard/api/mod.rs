@@ -14,7 +14,7 @@
 //! `wire::guard::layouts`, which validates frames before they are decoded; a file here; a rule in
 //! `authorize`; and an arm in `dispatch`. Listing it in `ApiSet::ENGINE` enables it. Record
 //! its frames with `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`,
-//! `tests/wire_fuzz.rs` and `tests/hostile/mutated.rs`.
+//! `tests/simulator/tests/wire_fuzz.rs` and `tests/hostile/mutated.rs`.
 
 pub mod calls;
 pub mod fetch;

@@ -1,19 +1,15 @@
 //! The simulator: whole brokers and clusters, with simulated time, disks, networks and clients. One
-//! seed determines a run.
+//! seed determines a run, and `tests/replay` repeats it.
 //!
-//! `broker` tests a standalone broker, and has the builders of requests that all tests share.
-//! `cluster` tests several nodes. Each has scripted tests, and in `random` runs that a seed draws.
-//! `clients` has the requests and checks of the clients in those runs.
-//! `mirror` tests two clusters with the mirror between them.
-//! `thalweg_shard::testing` gives access to a shard's state.
+//! `broker` runs a standalone broker, and has the builders of requests that all tests share.
+//! `cluster` runs several nodes, and `cluster::random` draws such a run from a seed. `clients` has
+//! the requests and checks of the clients in random runs. `thalweg_shard::testing` gives access to
+//! a shard's state.
+//!
+//! The tests are the programs in this package's `tests`, so that a run builds only those that it
+//! needs. A module there re-exports this library's module of the same name, which has its helpers.
+//! A simulation that only one program uses is part of that program.
 
-#![cfg(test)]
-
-mod broker;
-mod clients;
-mod cluster;
-mod mirror;
-
-/// The broker's allocator, which is faster than the C library's.
-#[global_allocator]
-static ALLOCATOR: thalweg_runtime::Allocator = thalweg_runtime::Allocator;
+pub mod broker;
+pub mod clients;
+pub mod cluster;

@@ -3,19 +3,16 @@
 //!     cargo test -p simulator --test hours -- --nocapture
 //!     THALWEG_SIM_PARTITIONS=20000 cargo test --profile sim -p simulator --test hours
 
-#[path = "../src/broker/random/broker.rs"]
-mod broker;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use broker::World;
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
+use simulator::broker::boot::{self, World};
 use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::sim::{DiskFaults, Notice, SocketId};
 use thalweg_wire::batch::BatchBuilder;
@@ -65,11 +62,11 @@ struct Harness {
 impl Harness {
     fn new(segment: ByteCount, cache: ByteCount) -> Self {
         let mut world = World::new(1, 1, DiskFaults::NONE);
-        let mut journal = broker::journal(segment, cache);
+        let mut journal = boot::journal(segment, cache);
         // Blocks of 64 KiB and more are mapped directly, so `CountingAllocator` would miss them.
         journal.chunk_bytes = ByteCount::kib(32);
-        let config = broker::config(1, journal);
-        broker::boot(&mut world, 1, None, &config).expect("it boots");
+        let config = boot::config(1, journal);
+        boot::boot(&mut world, 1, None, &config).expect("it boots");
         let socket = loop {
             if let Some(socket) = world.connect() {
                 break socket;

@@ -1,54 +1,25 @@
 //! Test harness: a simulated broker with several shards, and clients that send it real frames.
 
-mod admin;
+pub mod admin;
 pub mod admin_apis;
-mod broker_configs;
-mod broker_ids;
+pub mod boot;
+pub mod broker_configs;
 pub mod configs;
 pub mod consumer_groups;
-mod conversions;
-mod damage;
-mod dead_letters;
-mod decompression;
-mod durable;
 pub mod epochs;
-mod error_messages;
-mod fetch;
-mod group_configs;
-mod group_kinds;
 pub mod group_lag;
 pub mod groups;
-mod hostile;
-mod join_group;
-mod large_responses;
-mod limits;
-mod listener_updates;
-mod loggers;
-mod memory;
-mod metadata;
-mod mirror_append;
-mod mirror_state;
+pub mod listener_updates;
+pub mod loggers;
+pub mod mirror_append;
 pub mod observer;
-mod operators;
-mod produce;
-mod random;
-mod records;
-mod relaxed;
-mod reports;
-mod retention;
 pub mod security;
-mod sessions;
-mod sessions_random;
 pub mod share_lag;
 pub mod shares;
 pub mod stages;
-mod steering;
 pub mod streams;
-mod topic_traffic;
 pub mod transactional_offsets;
 pub mod transactions;
-mod transactions_v2;
-mod turns;
 
 use std::sync::Arc;
 
@@ -74,17 +45,17 @@ pub fn text(text: &str) -> StrBytes {
 }
 
 /// A timeout long enough for anything that is not stuck.
-const TIMEOUT: Span = Span::seconds(40);
+pub const TIMEOUT: Span = Span::seconds(40);
 
 pub struct Broker {
     pub world: World<Shard>,
-    shards: u16,
-    change: fn(&mut ShardConfig),
+    pub shards: u16,
+    pub change: fn(&mut ShardConfig),
     correlation: i32,
     /// The broker's exit code, once it has stopped.
     pub stopped: Option<u8>,
     pub closed: Vec<SocketId>,
-    received: std::collections::BTreeMap<SocketId, Vec<u8>>,
+    pub received: std::collections::BTreeMap<SocketId, Vec<u8>>,
 }
 
 impl Broker {
@@ -199,7 +170,7 @@ impl Broker {
         }
     }
 
-    fn take_frame(&mut self, socket: SocketId) -> Option<Bytes> {
+    pub fn take_frame(&mut self, socket: SocketId) -> Option<Bytes> {
         let received = self.received.get_mut(&socket)?;
         let length = i32::from_be_bytes(*received.first_chunk()?) as usize;
         if received.len() < 4 + length {

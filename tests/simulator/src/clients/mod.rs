@@ -4,7 +4,7 @@
 //! `fetched` validates one to a Fetch, and `order` checks all records of a partition. `copied`
 //! builds mirror appends.
 //!
-//! When a client acts, and which faults excuse a violation, is left to `broker::random` and
+//! When a client acts, and which faults excuse a violation, is left to `random_brokers` and
 //! `cluster::random`.
 
 pub mod copied;

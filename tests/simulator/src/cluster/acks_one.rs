@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::clients::{ClientChannel, RequestState, assert_retriable};
-use super::replicas::{Record, panic_message};
-use super::scripted::{TOPIC, with_topic};
+use super::replicas::Record;
 use super::{Cluster, NODES};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::Span;
@@ -20,7 +19,7 @@ const PAUSE: Span = Span::millis(30);
 struct AckedRecord {
     number: u32,
     offset: i64,
-    node: usize,
+    pub node: usize,
     /// The node's leader epoch when the record was sent. The append was in this epoch or a later
     /// one.
     epoch: i32,
@@ -28,7 +27,7 @@ struct AckedRecord {
 
 /// A non-idempotent producer that writes numbered values to one partition and never retries.
 pub struct AcksOneProducer {
-    client: ClientChannel,
+    pub client: ClientChannel,
     topic: String,
     partition: i32,
     /// The last number sent, and the leader epoch at that time.
@@ -136,31 +135,4 @@ impl AcksOneProducer {
 
 fn value(number: u32) -> Vec<u8> {
     format!("{PREFIX}{number}").into_bytes()
-}
-
-#[test]
-fn an_acks_1_record_can_be_lost_only_by_a_failover() {
-    let (mut cluster, leader) = with_topic(411);
-    let mut client = AcksOneProducer::new(TOPIC, 0, Random::with_seed(411));
-    let mut write = |cluster: &mut Cluster, more: usize| {
-        let goal = client.acked() + more;
-        cluster.until("records are acknowledged", |cluster| {
-            client.step(cluster);
-            client.acked() >= goal
-        });
-    };
-    write(&mut cluster, 3);
-    cluster.isolate(leader);
-    write(&mut cluster, 2);
-    cluster.kill(leader);
-    write(&mut cluster, 3);
-
-    let stream = cluster.place(TOPIC, 0).stream;
-    let mut records = cluster.on_disk(client.client.node.expect("it has answered"), stream);
-
-    assert!(records.len() < client.acked(), "nothing is lost");
-    client.check(&records);
-    records[0].2 = b"another".to_vec();
-    let found = panic_message(|| client.check(&records)).expect("it is noticed");
-    assert!(found.contains("lost without a failover"), "{found}");
 }

@@ -1,26 +1,17 @@
 //! Seeded random faults on three nodes with clients. With an odd seed each node has two shards.
-//!
-//! `cargo test --profile sim -p simulator cluster::chance` runs a few seeds.
-//!
-//! - `THALWEG_SIM_SEEDS=500` sets the number of seeds.
-//! - `THALWEG_SIM_FIRST=500` sets the first seed.
-//! - `THALWEG_SIM_SEED=17` runs only that seed.
 
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::acks_one::AcksOneProducer;
 use super::clients::{Committer, Consumer, Producer};
 use super::consumer_group::SimGroup;
-use super::replicas::panic_message;
 use super::transactions::{self, Reader, Transactor};
 use super::{Cluster, NODES};
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_runtime::sim::DiskFaults;
 
-const TOPIC: &str = "a-topic";
+pub const TOPIC: &str = "a-topic";
 const PARTITIONS: i32 = 3;
 const OWNERS: usize = 3;
 const STEP: Span = Span::millis(10);
@@ -40,7 +31,7 @@ pub const HANGS: DiskFaults = DiskFaults {
     ..DiskFaults::NONE
 };
 
-struct Run {
+pub struct Run {
     cluster: Cluster,
     random: Random,
     disk_random: Random,
@@ -60,68 +51,6 @@ pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
-}
-
-#[test]
-fn a_cluster_keeps_acknowledged_records_under_random_faults() {
-    if let Some(seed) = env_number("THALWEG_SIM_SEED") {
-        return Run::new(seed).run();
-    }
-    let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
-    let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(3);
-    let fails = |seed: &u64| {
-        println!("seed {seed}");
-        failure(*seed).is_some()
-    };
-    let failed: Vec<u64> = seeds.filter(fails).collect();
-    assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
-}
-
-/// Runs a seed, and returns its panic message if it fails.
-fn failure(seed: u64) -> Option<String> {
-    let payload = catch_unwind(AssertUnwindSafe(|| Run::new(seed).run())).err()?;
-    let text = payload.downcast_ref::<String>().cloned();
-    let constant = || payload.downcast_ref::<&str>().map(|it| it.to_string());
-    Some(text.or_else(constant).unwrap_or_default())
-}
-
-#[test]
-fn clients_detect_planted_bugs_within_a_few_seeds() {
-    for (bug, message) in [
-        ("partition given away before it is free", "owned twice"),
-        ("open transactions are read", "aborted or uncommitted read"),
-    ] {
-        let _planted = plant(bug);
-        let is_noticed = |seed| failure(seed).is_some_and(|failure| failure.contains(message));
-        assert!((0..40).any(is_noticed), "not noticed: {bug}");
-    }
-}
-
-/// Only one seed in forty hits this race, so slow disks widen the window here.
-#[test]
-fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
-    let scenario = || {
-        let mut cluster = Cluster::formed(431);
-        cluster.create_topic(0, TOPIC, 1);
-        let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(431));
-        committer.commit_up_to(&mut cluster, 1);
-        let slow = DiskFaults {
-            latency_max: Span::millis(200),
-            ..DiskFaults::NONE
-        };
-        for node in 0..NODES {
-            cluster.kill(node);
-            cluster.set_faults(node, 0, slow);
-        }
-        (0..NODES).for_each(|node| cluster.boot(node));
-        committer.commit_up_to(&mut cluster, 2);
-    };
-    scenario();
-
-    let _planted = plant("coordinator answers before it has loaded");
-    let found = panic_message(scenario).expect("it is noticed");
-
-    assert!(found.contains("the offset of"), "{found}");
 }
 
 /// Starts a healthy cluster with the test topics spread over all shards.
@@ -150,7 +79,7 @@ pub fn cluster_of(seed: u64) -> Cluster {
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut random = Random::with_seed(seed).fork(11);
         let mut fork = || Random::with_seed(random.next_u64());
         let producers = (0..2 * PARTITIONS).map(|it| Producer::new(TOPIC, it / 2, fork()));
@@ -174,7 +103,7 @@ impl Run {
         }
     }
 
-    fn run(mut self) {
+    pub fn run(mut self) {
         for _ in 0..STEPS {
             self.step();
             self.inject_fault();

@@ -1,23 +1,22 @@
-//! Tests that consumer group members keep their membership through a coordinator failover.
+//! Joins a consumer group through its coordinator.
 
 use super::clients::node_of;
 use super::{Cluster, Reply, SentRequest};
 use crate::broker::text;
-use thalweg_base::Span;
+use thalweg_wire::StrBytes;
 use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, StrBytes};
 
 const GROUP: &str = "a-group";
 
-fn group() -> GroupId {
+pub fn group() -> GroupId {
     GroupId(text(GROUP))
 }
 
 impl Cluster {
     /// Returns the group's coordinator according to `node`, or `None` if FindCoordinator fails.
-    fn coordinator(&mut self, node: usize) -> Option<usize> {
+    pub fn coordinator(&mut self, node: usize) -> Option<usize> {
         let request = FindCoordinatorRequest::default().with_key(text(GROUP));
         let response = self.call(node, &request, 3);
         (response.error_code == 0).then(|| node_of(&response.host))
@@ -37,7 +36,7 @@ impl Cluster {
     }
 
     /// Joins and syncs two members. Returns their ids and the generation.
-    fn join(&mut self, node: usize) -> (Vec<StrBytes>, i32) {
+    pub fn join(&mut self, node: usize) -> (Vec<StrBytes>, i32) {
         let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
         let join = JoinGroupRequest::default()
             .with_group_id(group())
@@ -77,63 +76,4 @@ impl Cluster {
         }
         (ids, generation)
     }
-}
-
-/// Takes the coordinator's node down, and asserts that heartbeats continue without a rebalance.
-fn check(seed: u64, take_down: impl Fn(&mut Cluster, usize)) {
-    let mut cluster = Cluster::formed(seed);
-    let first = cluster.coordinator(0).expect("the group has one");
-    cluster.until("it is ready", |cluster| {
-        let request = ListGroupsRequest::default();
-        cluster.call(first, &request, 3).error_code == 0
-    });
-    let (members, generation) = cluster.join(first);
-
-    take_down(&mut cluster, first);
-
-    let other = (first + 1) % super::NODES;
-    for member in members {
-        let heartbeat = HeartbeatRequest::default()
-            .with_group_id(group())
-            .with_member_id(member.clone())
-            .with_generation_id(generation);
-        cluster.until("another coordinates the group", |cluster| {
-            let Some(node) = cluster.coordinator(other).filter(|node| *node != first) else {
-                return false;
-            };
-            let response = cluster.call_within(Span::seconds(1), node, &heartbeat, 3);
-            let code = response.map(|it| ErrorCode::from_i16(it.error_code).expect("known"));
-            let retriable = [
-                ErrorCode::NotCoordinator,
-                ErrorCode::CoordinatorNotAvailable,
-                ErrorCode::CoordinatorLoadInProgress,
-            ];
-            assert!(
-                code.is_none_or(|code| code == ErrorCode::None || retriable.contains(&code)),
-                "{code:?}"
-            );
-            code == Some(ErrorCode::None)
-        });
-    }
-    let describe = DescribeGroupsRequest::default().with_groups(vec![group()]);
-    cluster.until("the group is as it was", |cluster| {
-        let Some(node) = cluster.coordinator(other) else {
-            return false;
-        };
-        let response = cluster.call(node, &describe, 3).groups.remove(0);
-        response.group_state.as_str() == "Stable" && response.members.len() == 2
-    });
-}
-
-#[test]
-fn members_stay_when_the_coordinators_node_shuts_down() {
-    check(81, |cluster, node| {
-        cluster.stop(node);
-        cluster.until("it ends", |cluster| !cluster.is_up(node));
-    });
-}
-
-#[test]
-fn members_stay_when_the_coordinators_node_is_killed() {
-    check(82, Cluster::kill);
 }

@@ -1,88 +1,50 @@
-//! Deterministic cluster simulation: three brokers, their disks, the network, and clients.
+//! Deterministic cluster simulation: brokers, their disks, the network, and clients.
 //!
-//! `scripted` has one scenario per test. `disks` covers full and failed disks, `losses` disks that
-//! lost data, `identity` duplicate processes of a node, `placement` replica placement, `min_isr`
-//! `min.insync.replicas`, `isolated` network partitions, `stale_leaders` leaders that may have been
-//! replaced, and `growth` a single node that becomes a cluster. `planted` has scenarios that must
-//! fail with a planted bug, `chance` generates scenarios from seeds, and `replicas` inspects and
-//! compares the nodes' logs. Start reading at `Cluster`.
+//! Most modules add the methods of one topic to `Cluster`. `chance` and `random` generate scenarios
+//! from seeds, and `replicas` inspects and compares the nodes' logs. Start reading at `Cluster`.
 
-mod access;
-mod acks_one;
-mod balance;
+pub mod access;
+pub mod acks_one;
+pub mod balance;
 pub mod chance;
-mod cleanup_defaults;
 pub mod clients;
-mod command_deadlines;
-mod compaction;
+pub mod command_deadlines;
+pub mod compaction;
 mod consumer_group;
-mod controller;
-mod damaged_moves;
-mod deleted_topics;
-mod deposed_leader;
-mod diagnostics;
-mod disks;
-mod elastic;
-mod elections;
-mod encryption;
+pub mod diagnostics;
+pub mod disks;
+pub mod elastic;
+pub mod elections;
+pub mod encryption;
 mod frames;
-mod group_lag;
-mod growth;
-mod handover;
-mod handshake;
-mod identity;
-mod isolated;
-mod leader_transfer;
-mod link_traffic;
-mod links;
-mod logins;
-mod long_histories;
-mod losses;
-mod members;
-mod min_isr;
-mod mirror_append;
-mod mixed_shards;
-mod moves;
-mod operator_elections;
-mod placement;
-mod planted;
-mod races;
-mod racks;
+pub mod group_lag;
+pub mod growth;
+pub mod handshake;
+pub mod identity;
+pub mod logins;
+pub mod losses;
+pub mod members;
+pub mod moves;
+pub mod placement;
+pub mod planted;
+pub mod racks;
 pub mod random;
-mod reassignment;
-mod refused_records;
-mod relaxed;
-mod repair;
-mod replacement;
-mod replicas;
-mod replication;
-mod restored_shards;
-mod restored_voters;
-mod roster;
-mod scale;
-mod scripted;
-mod separate;
-mod sequences;
-mod set_aside;
-mod shard_moves;
-mod shares;
-mod snapshots;
-mod stages;
-mod stale_leaders;
-mod stalls;
+pub mod reassignment;
+pub mod repair;
+pub mod replacement;
+pub mod replicas;
+pub mod roster;
+pub mod scripted;
+pub mod separate;
+pub mod sequences;
+pub mod set_aside;
+pub mod shard_moves;
+pub mod stale_leaders;
 mod state;
-mod status;
-mod steady;
-mod steering;
-mod streams;
-mod summaries;
-mod transactional_offsets;
-mod transactions;
-mod unequal_shards;
-mod verification;
-mod voter_changes;
-mod voters;
-mod workarounds;
+pub mod summaries;
+pub mod transactional_offsets;
+pub mod transactions;
+pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,13 +65,13 @@ use thalweg_shard::{Addresses, Shard, ShardError};
 use thalweg_wire::client;
 
 /// The default cluster size; `Cluster::down_of` allows others.
-const NODES: usize = 3;
+pub const NODES: usize = 3;
 /// The index of a spare machine that belongs to none of the three nodes.
-const SPARE_MACHINE: usize = NODES;
+pub const SPARE_MACHINE: usize = NODES;
 /// The port for links between nodes.
 const PEER_PORT: u16 = 9192;
 /// A timeout long enough for anything that is not stuck.
-const TIMEOUT: Span = Span::seconds(40);
+pub const TIMEOUT: Span = Span::seconds(40);
 
 /// A client's end of a connection to a node.
 pub type ClientSocket = (usize, SocketId);
@@ -117,9 +79,9 @@ pub type ClientSocket = (usize, SocketId);
 /// A handle to a sent request, for polling its response.
 #[derive(Clone, Copy, Debug)]
 pub struct SentRequest {
-    end: ClientSocket,
-    id: i32,
-    version: i16,
+    pub end: ClientSocket,
+    pub id: i32,
+    pub version: i16,
 }
 
 /// The state of a sent request's response.
@@ -133,7 +95,7 @@ pub enum Reply<R> {
 /// A simulated cluster, with the client side of all connections to it.
 pub struct Cluster {
     pub net: Net<Shard>,
-    seed: u64,
+    pub seed: u64,
     /// The number of nodes.
     pub nodes: usize,
     /// Broker keys and their values for every process that starts.
@@ -141,34 +103,34 @@ pub struct Cluster {
     /// The keys that only one node has, or has with another value.
     pub node_configs: Vec<(usize, &'static str, &'static str)>,
     /// The sizes of every journal. They are set before the first node starts.
-    journal: Settings,
+    pub journal: Settings,
     /// The nodes whose process is allowed to exit on its own.
     pub may_exit: Vec<usize>,
     pub exit_codes: BTreeMap<usize, u8>,
     /// The cluster secret that new processes authenticate with, and a second one that they accept.
-    secrets: (&'static str, Option<&'static str>),
+    pub secrets: (&'static str, Option<&'static str>),
     /// The nodes whose new processes can encrypt their links.
     pub encrypting: BTreeSet<usize>,
     /// Whether new processes require a login and enforce ACLs.
     pub authenticates: bool,
     /// The sessions, if connections log in by themselves.
-    logins: Option<logins::Logins>,
+    pub logins: Option<logins::Logins>,
     /// The number of nodes, counted from 0, in the peer list of new processes.
-    listed: usize,
-    deployment: elastic::Deployment,
+    pub listed: usize,
+    pub deployment: elastic::Deployment,
     /// The number of each node's data directory, which changes when the node gets empty disks.
-    wiped: Vec<u64>,
+    pub wiped: Vec<u64>,
     /// The number of processes started so far, which is also the latest incarnation id.
-    processes: u64,
+    pub processes: u64,
     correlation: i32,
-    received: BTreeMap<ClientSocket, Vec<u8>>,
-    closed: BTreeSet<ClientSocket>,
+    pub received: BTreeMap<ClientSocket, Vec<u8>>,
+    pub closed: BTreeSet<ClientSocket>,
     /// The nodes that are shutting down gracefully.
-    stopping: BTreeSet<usize>,
+    pub stopping: BTreeSet<usize>,
     /// A node and the recovery mode that the operator has set for its next starts.
-    recovery: Option<(usize, Recovery)>,
+    pub recovery: Option<(usize, Recovery)>,
     /// Whether the operator runs `--accept-metadata` before each start. By default, in a recovery.
-    accepts_metadata: Option<bool>,
+    pub accepts_metadata: Option<bool>,
 }
 
 impl Cluster {
@@ -521,7 +483,7 @@ impl Cluster {
         }
     }
 
-    fn take_frame(&mut self, end: ClientSocket) -> Option<Bytes> {
+    pub fn take_frame(&mut self, end: ClientSocket) -> Option<Bytes> {
         crate::clients::take_frame(self.received.get_mut(&end)?)
     }
 

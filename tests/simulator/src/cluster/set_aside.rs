@@ -1,24 +1,16 @@
-//! Replicas that a node would discard without proof of another complete copy.
-//!
-//! Their records are set aside until an operator restores or deletes them.
+//! Lists and deletes the replicas that a node has set aside, and unmounts its disks.
 
-use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
-use super::placement::MIN_ISR;
-use super::{Cluster, planted};
-use crate::broker::{batch_of, fetch_of, name, produce_of, values_in};
-use thalweg_base::plant::plant;
-use thalweg_base::{NodeId, ShardId, Span};
+use super::Cluster;
+use super::elections::leader;
+use crate::broker::{fetch_of, name, values_in};
 use thalweg_runtime::sim::SimDisk;
-use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
-use thalweg_wire::messages::{
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, ElectLeadersRequest,
-};
+use thalweg_wire::messages::{DeleteRecordsRequest, DescribeLogDirsRequest, ElectLeadersRequest};
 use thalweg_wire::set_aside::{ListedCopy, Listing, ListingCursor, encode_tag};
 
-const TOPIC: &str = "t";
+pub const TOPIC: &str = "t";
 
 impl Cluster {
     /// Lists the copies that a node has set aside.
@@ -26,7 +18,7 @@ impl Cluster {
         self.listing_on(node).copies
     }
 
-    fn listing_on(&mut self, node: usize) -> Listing {
+    pub fn listing_on(&mut self, node: usize) -> Listing {
         let (mut all, mut next) = (Listing::default(), Some(ListingCursor::default()));
         while let Some(cursor) = next {
             let request = DescribeLogDirsRequest::default()
@@ -42,7 +34,7 @@ impl Cluster {
     }
 
     /// Returns the values of each copy on a node.
-    fn values_set_aside_on(&mut self, node: usize) -> Vec<Vec<String>> {
+    pub fn values_set_aside_on(&mut self, node: usize) -> Vec<Vec<String>> {
         let copies = self.set_aside_on(node).into_iter();
         let values = copies.map(|copy| {
             let mut request = fetch_of(&[(TOPIC, copy.partition as i32, copy.start_offset)], 0, 0);
@@ -55,7 +47,7 @@ impl Cluster {
         values.collect()
     }
 
-    fn delete_copy(&mut self, node: usize, copy: &ListedCopy) -> i16 {
+    pub fn delete_copy(&mut self, node: usize, copy: &ListedCopy) -> i16 {
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(copy.partition as i32)
             .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
@@ -88,7 +80,7 @@ impl Cluster {
     }
 
     /// Takes the disks out of a stopped node, and gives it this many empty ones.
-    fn unmount(&mut self, node: usize, shards: u16) -> Vec<SimDisk> {
+    pub fn unmount(&mut self, node: usize, shards: u16) -> Vec<SimDisk> {
         let disks = self.net.world(node).disks();
         let mut disks = Vec::from_iter(disks.map(|disk| disk.copy_with_crash_seed(3)));
         disks.iter_mut().for_each(SimDisk::cut_power);
@@ -97,277 +89,10 @@ impl Cluster {
         disks
     }
 
-    fn mount(&mut self, node: usize, disks: Vec<SimDisk>) {
+    pub fn mount(&mut self, node: usize, disks: Vec<SimDisk>) {
         self.wiped[node] = 0;
         let world = self.net.world(node);
         world.set_shards(disks.len() as u16);
         (world.disks().zip(disks)).for_each(|(place, disk)| *place = disk);
     }
-}
-
-/// Returns a cluster in which node 2 has returned after an unclean election of node 3.
-fn after_an_unclean_election(seed: u64) -> Cluster {
-    let mut cluster = with_configs(seed, 2, &[&[2, 3]], &[(MIN_ISR, "1")]);
-    write(&mut cluster, 0, "both");
-    kill_and_wait(&mut cluster, 3);
-    write(&mut cluster, 0, "only on 2");
-    write(&mut cluster, 0, "this too");
-    kill_and_wait(&mut cluster, 2);
-    cluster.boot_and_serve(3);
-    cluster.elect_any_replica(0);
-    write(&mut cluster, 0, "new");
-    cluster.boot(2);
-    cluster.until_healthy();
-    check(&mut cluster, 0, &["both", "new"]);
-    cluster
-}
-
-#[test]
-fn records_that_an_unclean_election_truncates_are_kept_until_the_operator_deletes_them() {
-    let mut cluster = after_an_unclean_election(1);
-    cluster.cut_power(2);
-    cluster.net.heal();
-    cluster.boot(2);
-    cluster.until_healthy();
-    assert_eq!(cluster.values_set_aside_on(2), [["only on 2", "this too"]]);
-    assert_eq!(cluster.set_aside_on(3), []);
-    let copy = cluster.set_aside_on(2).remove(0);
-
-    let codes = [(); 2].map(|()| cluster.delete_copy(2, &copy));
-
-    assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
-    cluster.cut_power(2);
-    cluster.net.heal();
-    cluster.boot(2);
-    cluster.until_healthy();
-    assert_eq!(cluster.set_aside_on(2), []);
-    check(&mut cluster, 0, &["both", "new"]);
-}
-
-#[test]
-fn a_running_node_is_unregistered_only_once_its_copies_are_deleted() {
-    let mut cluster = after_an_unclean_election(1);
-    cluster.move_all(TOPIC, &[3]);
-
-    let (code, message) = cluster.unregister(0, 2);
-
-    assert_eq!(code, ErrorCode::InvalidRequest.code());
-    assert!(message.contains("set aside"), "{message}");
-    let copy = cluster.set_aside_on(2).remove(0);
-    cluster.delete_copy(2, &copy);
-    assert_eq!(cluster.unregister(0, 2).0, 0);
-}
-
-#[test]
-fn a_running_node_is_unregistered_only_once_its_former_replicas_have_a_leader() {
-    let mut cluster = with_configs(3, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-    write(&mut cluster, 0, "one");
-    kill_and_wait(&mut cluster, 3);
-    cluster.move_all(TOPIC, &[2]);
-    cluster.isolate(2);
-    cluster.until_fenced(2);
-    cluster.boot_and_serve(3);
-    assert!(cluster.listing_on(3).has_former_replicas);
-
-    let (code, message) = cluster.unregister(0, 3);
-
-    assert_eq!(code, ErrorCode::RequestTimedOut.code());
-    assert!(message.contains("have moved away"), "{message}");
-    cluster.net.heal();
-    assert_eq!(cluster.unregister(0, 3).0, 0);
-}
-
-#[test]
-fn a_copy_is_deleted_with_its_topic_also_on_a_node_that_is_down() {
-    for is_down in [false, true] {
-        let mut cluster = after_an_unclean_election(2);
-        let shard = cluster.set_aside_on(2)[0].address.shard;
-        if is_down {
-            kill_and_wait(&mut cluster, 2);
-        }
-
-        let request = DeleteTopicsRequest::default().with_topic_names(vec![name(TOPIC)]);
-        cluster.call(0, &request.with_timeout_ms(10_000), 5);
-        if is_down {
-            cluster.boot(2);
-        }
-        cluster.until_healthy();
-
-        let machine = cluster.net.world(2).machine(shard).expect("it is up");
-        assert_eq!(
-            machine.parts().replicas.partitions.set_aside_count(),
-            0,
-            "{is_down}"
-        );
-    }
-}
-
-#[test]
-fn a_former_replica_is_set_aside_if_its_successor_has_lost_its_disk_and_deleted_otherwise() {
-    for is_lost in [false, true] {
-        let mut cluster = with_configs(3, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "one");
-        kill_and_wait(&mut cluster, 3);
-        cluster.move_all(TOPIC, &[2]);
-        cluster.isolate(2);
-        cluster.until_fenced(2);
-        cluster.boot_and_serve(3);
-        cluster.advance(Span::seconds(2));
-        assert!(cluster.has_former_replica(), "node 2 may never return");
-
-        if is_lost {
-            cluster.kill(2);
-            cluster.wipe(2);
-            cluster.boot(2);
-        }
-        cluster.net.heal();
-        cluster.until("the replica is gone", |it| !it.has_former_replica());
-
-        let expected = vec![["one"]; usize::from(is_lost)];
-        assert_eq!(cluster.values_set_aside_on(3), expected);
-    }
-}
-
-/// Returns a cluster whose node 2 has started once without its disks and with one shard, the
-/// partition that it alone had on shard 1, and those disks.
-fn started_without_disks(seed: u64) -> (Cluster, u32, Vec<SimDisk>) {
-    let mut cluster = with_configs(seed, 2, &[&[2], &[2]], &[(MIN_ISR, "1")]);
-    let partition = u32::from(cluster.place(TOPIC, 0).shard == ShardId::ZERO);
-    assert_eq!(cluster.place(TOPIC, partition).shard, ShardId(1));
-    write(&mut cluster, partition, "only copy");
-    kill_and_wait(&mut cluster, 2);
-    let disks = cluster.unmount(2, 1);
-    cluster.boot_and_serve(2);
-    cluster.advance(Span::seconds(2));
-    assert_eq!(leader(&mut cluster, partition), None);
-    (cluster, partition, disks)
-}
-
-#[test]
-fn one_start_without_the_disks_and_with_fewer_shards_deletes_nothing() {
-    let (mut cluster, partition, disks) = started_without_disks(4);
-
-    kill_and_wait(&mut cluster, 2);
-    cluster.mount(2, disks);
-    cluster.boot_and_serve(2);
-    cluster.elect_any_replica(partition);
-
-    check(&mut cluster, partition, &["only copy"]);
-}
-
-#[test]
-fn a_smaller_machine_can_be_elected_and_the_old_disks_then_keep_their_records_aside() {
-    let (mut cluster, partition, disks) = started_without_disks(5);
-    cluster.elect_any_replica(partition);
-    check(&mut cluster, partition, &[]);
-
-    kill_and_wait(&mut cluster, 2);
-    cluster.mount(2, disks);
-    cluster.boot_and_serve(2);
-    cluster.until("the replica is gone", |it| !it.has_former_replica());
-
-    assert_eq!(cluster.values_set_aside_on(2), [["only copy"]]);
-}
-
-#[test]
-fn a_former_replica_outlasts_a_leader_that_has_lost_power_and_is_not_yet_fenced() {
-    let mut cluster = with_configs(6, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-    write(&mut cluster, 0, "one");
-    kill_and_wait(&mut cluster, 3);
-    cluster.move_all(TOPIC, &[2]);
-
-    [0, 1, 2, 4]
-        .into_iter()
-        .for_each(|node| cluster.cut_power(node));
-    cluster.net.heal();
-    cluster.isolate(2);
-    [0, 1, 3, 4].into_iter().for_each(|node| cluster.boot(node));
-    cluster.until_fenced(2);
-
-    cluster.advance(Span::seconds(2));
-    assert!(cluster.has_former_replica());
-}
-
-/// The disk of a restarted leader may have been rolled back without the controller's knowledge. A
-/// follower that has crashed cannot tell that from a tail that was never committed.
-#[test]
-fn a_tail_is_set_aside_only_if_the_leader_that_lacks_it_has_restarted_since() {
-    let kept = |restarts: bool| {
-        let mut cluster = with_configs(7, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "both");
-        cluster.isolate(2);
-        cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"tail")), 9);
-        cluster.until("node 3 leads", |it| leader(it, 0) == Some(3));
-        cluster.kill(2);
-        cluster.net.heal();
-        if restarts {
-            kill_and_wait(&mut cluster, 3);
-            cluster.boot(3);
-            cluster.until("node 3 leads again", |it| leader(it, 0) == Some(3));
-        }
-        cluster.boot(2);
-        cluster.until_healthy();
-        check(&mut cluster, 0, &["both"]);
-        cluster.values_set_aside_on(2)
-    };
-
-    assert_eq!(kept(true), [["tail"]]);
-    assert!(kept(false).is_empty());
-    let _planted = plant("a restarted leader has all records");
-    assert!(kept(true).is_empty());
-}
-
-/// Writes "new" after a snapshot of node 2 that is newer than its flush mark, kills nodes 2 and 3,
-/// and lets node 2 lead on that snapshot.
-fn roll_back_the_leader(cluster: &mut Cluster) {
-    cluster.advance(Span::seconds(1));
-    let snapshot = cluster.snapshot_disk(2);
-    write(cluster, 0, "new");
-    [2, 3].into_iter().for_each(|node| cluster.kill(node));
-    cluster.net.heal();
-    [2, 3].into_iter().for_each(|it| cluster.until_fenced(it));
-    *cluster.net.world(2).disk(ShardId::ZERO) = snapshot;
-    cluster.boot(2);
-    cluster.until("node 2 leads", |it| leader(it, 0) == Some(2));
-}
-
-fn has_new_record_aside(cluster: &mut Cluster) -> bool {
-    let values = cluster.values_set_aside_on(3).concat();
-    values.iter().any(|it| it == "new")
-}
-
-#[test]
-fn a_replica_that_has_moved_away_from_a_rolled_back_leader_is_set_aside() {
-    planted::check("a restarted leader has all records", [true, false], || {
-        let mut cluster = with_configs(8, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "old");
-        roll_back_the_leader(&mut cluster);
-
-        cluster.move_all(TOPIC, &[2, 4]);
-        cluster.boot_and_serve(3);
-        cluster.until("the replica is gone", |it| !it.has_former_replica());
-
-        has_new_record_aside(&mut cluster)
-    });
-}
-
-#[test]
-fn a_follower_that_has_caught_up_from_a_rolled_back_leader_proves_nothing() {
-    planted::check("a restarted leader has all records", [true, false], || {
-        let mut cluster = with_configs(9, 1, &[&[2, 3, 4]], &[(MIN_ISR, "2")]);
-        write(&mut cluster, 0, "old");
-        cluster.isolate(4);
-        cluster.until_fenced(4);
-        roll_back_the_leader(&mut cluster);
-        let is_in_sync = |cluster: &mut Cluster, node| {
-            set_of(cluster, 0).is_some_and(|set| set.is_in_sync(NodeId(node)))
-        };
-        cluster.until("node 4 has caught up", |it| is_in_sync(it, 4));
-        kill_and_wait(&mut cluster, 2);
-
-        cluster.boot_and_serve(3);
-        cluster.until("node 3 has caught up", |it| is_in_sync(it, 3));
-
-        has_new_record_aside(&mut cluster)
-    });
 }

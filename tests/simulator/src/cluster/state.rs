@@ -7,7 +7,7 @@ use thalweg_shard::testing::Controller;
 
 impl Cluster {
     /// Formats a node's state for the message of a failed test.
-    pub(super) fn state(&mut self, node: usize) -> String {
+    pub fn state(&mut self, node: usize) -> String {
         let Some(machine) = self.net.world(node).machine(ShardId::ZERO) else {
             return format!("node {node} is down");
         };

@@ -1,11 +1,6 @@
 //! Logins, ACLs and quotas on a simulated broker whose listener is SASL_SSL.
 
-mod acls;
-mod login;
-mod memory;
-mod mirror;
-mod quotas;
-mod reports;
+pub mod quotas;
 
 use std::sync::{Arc, LazyLock};
 
@@ -30,7 +25,7 @@ pub const TOPIC_DENIED: i16 = 29;
 
 thread_local! {
     static AUDITED: Watched<Vec<AuditEvent>> = Watched::default();
-    static LOST: Watched<u64> = Watched::default();
+    pub static LOST: Watched<u64> = Watched::default();
 }
 
 /// An audit log in the memory of the test's thread.
@@ -47,7 +42,7 @@ impl AuditSink for TestAudit {
     }
 }
 
-fn audited(kind: AuditKind) -> Vec<AuditEvent> {
+pub fn audited(kind: AuditKind) -> Vec<AuditEvent> {
     let all = AUDITED.with(Watched::get).into_iter();
     all.filter(|it| it.event == kind).collect()
 }
@@ -100,13 +95,13 @@ pub fn security(change: impl FnOnce(&mut ListenerSecurity)) -> SecurityConfig {
 }
 
 /// Starts a secured broker with the topics `a` and `b`, and returns it with an administrator.
-fn secured(shards: u16) -> (Broker, SocketId) {
+pub fn secured(shards: u16) -> (Broker, SocketId) {
     with_topics(Broker::start_with(shards, |config| {
         config.security = Arc::new(security(|_| {}));
     }))
 }
 
-fn with_topics(mut broker: Broker) -> (Broker, SocketId) {
+pub fn with_topics(mut broker: Broker) -> (Broker, SocketId) {
     let admin = broker.session("admin");
     for topic in ["a", "b"] {
         let response = broker.call(admin, &create_topic_request(topic, 2, &[]), 7);
@@ -174,7 +169,7 @@ pub fn quota_of(user: &str, keys: &[&str], value: Option<f64>) -> AlterClientQuo
 
 impl Broker {
     /// Runs a SASL exchange, and returns its last response.
-    fn login(
+    pub fn login(
         &mut self,
         socket: SocketId,
         mechanism: Mechanism,
@@ -200,30 +195,30 @@ impl Broker {
     }
 
     /// Opens a connection that is logged in as `user`.
-    fn session(&mut self, user: &str) -> SocketId {
+    pub fn session(&mut self, user: &str) -> SocketId {
         let socket = self.connect();
         self.log_in(socket, user)
     }
 
-    fn log_in(&mut self, socket: SocketId, user: &str) -> SocketId {
+    pub fn log_in(&mut self, socket: SocketId, user: &str) -> SocketId {
         let response = self.login(socket, Mechanism::Plain, (user, PASSWORD));
         assert_eq!(response.error_code, 0, "{response:?}");
         socket
     }
 
-    fn grant(&mut self, admin: SocketId, user: &str, action: Action<'_>) {
+    pub fn grant(&mut self, admin: SocketId, user: &str, action: Action<'_>) {
         let response = self.call(admin, &create_acl(&allow(user, action)), 3);
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
     }
 
-    fn revoke(&mut self, admin: SocketId, user: &str, action: Action<'_>) {
+    pub fn revoke(&mut self, admin: SocketId, user: &str, action: Action<'_>) {
         let response = self.call(admin, &delete_acl(&allow(user, action)), 3);
         assert_eq!(response.filter_results[0].matching_acls.len(), 1);
     }
 
     /// Asserts that a request gets no response, and closes its connection.
     #[track_caller]
-    fn assert_disconnects<R: Message>(&mut self, socket: SocketId, request: &R, version: i16) {
+    pub fn assert_disconnects<R: Message>(&mut self, socket: SocketId, request: &R, version: i16) {
         self.send(socket, request, version);
         assert_eq!(self.frame_within(socket, Span::seconds(1)), None);
         assert!(self.is_closed(socket));

@@ -127,12 +127,3 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         .copied();
     all.filter(|event| tally.count(event) == 0).collect()
 }
-
-#[test]
-fn runs_without_one_feature_miss_its_events() {
-    let mut tally = Tally::default();
-    let all = missed_events(&tally).into_iter();
-    (all.filter(|event| !racks::EVENTS.contains(event))).for_each(|event| tally.hit(event));
-
-    assert_eq!(missed_events(&tally), racks::EVENTS);
-}

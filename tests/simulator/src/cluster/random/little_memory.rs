@@ -3,7 +3,6 @@
 
 use super::features::Feature;
 use super::sim::Sim;
-use super::stored::{check_reached, three_nodes};
 use thalweg_base::{ByteCount, ShardId};
 
 pub const REFUSED: &str = "transaction: refused after too many aborted ones";
@@ -29,9 +28,4 @@ impl Sim {
             }
         }
     }
-}
-
-#[test]
-fn transactional_producers_outlive_the_limit_of_aborted_transactions() {
-    check_reached(&three_nodes(&[Feature::LittleMemory]), &[REFUSED]);
 }

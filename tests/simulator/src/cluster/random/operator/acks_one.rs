@@ -3,12 +3,10 @@
 use super::super::super::clients::{ClientChannel, RequestState};
 use super::super::super::logins::SUPER_USER;
 use super::super::faults::restart;
-use super::super::features::Feature;
 use super::super::ledger::{PartitionId, RecordId};
 use super::super::run::Run;
 use super::super::scenario::{pairs, pick};
 use super::super::sim::Sim;
-use super::super::stored::{check_reached, three_nodes};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
 use thalweg_runtime::sim::LinkSpeed;
@@ -119,12 +117,4 @@ impl Run {
         }
         self.read_back(writer.partition)
     }
-}
-
-#[test]
-fn planned_leader_changes_lose_no_acks_1_record() {
-    check_reached(
-        &three_nodes(&[Feature::LeaderChanges]).with_faults(&[]),
-        EVENTS,
-    );
 }

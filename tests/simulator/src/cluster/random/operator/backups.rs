@@ -1,30 +1,25 @@
 //! Nodes that start on a backup of their data directory. What the backup lacks may be unavailable
 //! afterwards, but the other nodes must keep it.
 
-use super::super::copies::LAST_COPY_DELETED;
 use super::super::faults::{repair_all, restart};
-use super::super::features::Feature;
 use super::super::ledger::PartitionId;
-use super::super::outline::Outline;
 use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::sim::Sim;
-use super::super::stored::{check_noticed, check_reached};
 use super::tools::DataDirectory;
 use crate::broker::configs::{BROKER, TOPIC};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
-use thalweg_base::scale::Limit;
 use thalweg_cluster::MIN_ISR_KEY;
 
-const DIVERGED: &str = "a node follows a voter whose metadata has diverged from its own";
+pub const DIVERGED: &str = "a node follows a voter whose metadata has diverged from its own";
 
-const AFTER_CRASH: &str = "backup: a leader lacks records of a follower that has crashed";
-const COMPACTED: &str = "backup: a leader lacks all records of a compacted follower";
-const STREAM_REUSED: &str = "backup: the only voter gives a stream to a second topic";
-const ONE_SHARD: &str = "backup: only one of a leader's shards lacks records";
-const MOVED_AWAY: &str = "backup: the follower that has the records is moved away";
-const RECONFIGURED: &str = "backup: the partition changes its set while the follower is down";
+pub const AFTER_CRASH: &str = "backup: a leader lacks records of a follower that has crashed";
+pub const COMPACTED: &str = "backup: a leader lacks all records of a compacted follower";
+pub const STREAM_REUSED: &str = "backup: the only voter gives a stream to a second topic";
+pub const ONE_SHARD: &str = "backup: only one of a leader's shards lacks records";
+pub const MOVED_AWAY: &str = "backup: the follower that has the records is moved away";
+pub const RECONFIGURED: &str = "backup: the partition changes its set while the follower is down";
 pub const EVENTS: &[&str] = &[
     AFTER_CRASH,
     COMPACTED,
@@ -179,43 +174,4 @@ impl Run {
         self.sim.check_kept(learner, id, stream);
         None
     }
-}
-
-#[test]
-fn a_follower_keeps_what_the_backup_of_its_leader_lacks() {
-    let outline = Outline::of(&[1; 5]).with(&[Feature::OldDirectory]);
-    let outline = outline.with_faults(&[]);
-    check_reached(&outline, &[AFTER_CRASH, COMPACTED]);
-    check_noticed(
-        &outline,
-        "a restarted leader has all records",
-        LAST_COPY_DELETED,
-    );
-}
-
-#[test]
-fn a_follower_that_is_moved_away_keeps_what_the_backup_of_one_shard_lacks() {
-    let outline = Outline::of(&[2; 5]).with(&[Feature::OldDirectory]);
-    check_reached(
-        &outline.with_faults(&[]),
-        &[ONE_SHARD, MOVED_AWAY, RECONFIGURED],
-    );
-}
-
-#[test]
-fn a_learner_keeps_what_the_backup_of_the_only_voter_lacks() {
-    let outline = Outline::of(&[1; 2]).with(&[Feature::RestoredVoter]);
-    let outline = outline.with_faults(&[]);
-    check_reached(&outline, &[STREAM_REUSED]);
-    check_noticed(&outline, "the only voter repeats its term", DIVERGED);
-}
-
-/// The voter keeps so few entries that the learner gets a snapshot.
-#[test]
-fn a_learner_refuses_a_snapshot_from_the_backup_of_the_only_voter() {
-    let outline = Outline::of(&[1; 2]).with(&[Feature::RestoredVoter]);
-    let outline = outline.with_faults(&[]).with_small(&[Limit::RaftEntries]);
-    check_reached(&outline, &[STREAM_REUSED]);
-    let bug = "a snapshot is not compared + records are not tied to a history";
-    check_noticed(&outline, bug, DIVERGED);
 }

@@ -10,7 +10,6 @@ use super::super::ledger::{PartitionId, label_of, record_in};
 use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::sim::Sim;
-use super::super::stored::{check_noticed, check_reached, three_nodes};
 use super::tools::broker_ids;
 use crate::broker::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
 use crate::broker::produce_of;
@@ -21,7 +20,7 @@ use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
 use thalweg_wire::messages::IncrementalAlterConfigsRequest;
 
-const OUTDATED: &str = "a replica deletes a record by an outdated config";
+pub const OUTDATED: &str = "a replica deletes a record by an outdated config";
 
 const UNNOTICED: &str = "operator: cleanup is due on a node that has just missed a change";
 const DURING_ROUND: &str = "operator: cleanup.policy changed during a round of compaction";
@@ -29,7 +28,7 @@ const DELETED: &str = "operator: a short retention or compaction deletes records
 const BY_RESTART: &str = "operator: a restart changes a default for cleanup";
 pub const EVENTS: &[&str] = &[UNNOTICED, DURING_ROUND, DELETED, BY_RESTART];
 /// Too few seeds have both features for this to be one of `EVENTS`.
-const LOST_CHANGE: &str = "operator: a recovery loses a longer retention";
+pub const LOST_CHANGE: &str = "operator: a recovery loses a longer retention";
 
 /// A topic config, with a value that deletes records and Kafka's default, which keeps them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -436,22 +435,4 @@ fn draw(random: &mut Random, has_disk_faults: bool) -> (Key, Scope, Condition) {
         conditions = vec![Compacting];
     }
     (key, scope, pick(random, &conditions))
-}
-
-#[test]
-fn no_replica_applies_a_retention_or_a_cleanup_policy_that_was_taken_back() {
-    let outline = three_nodes(&[Feature::CleanupConfigs]).with_faults(&[]);
-    check_reached(&outline, EVENTS);
-}
-
-#[test]
-fn random_runs_notice_retention_on_a_node_that_has_just_been_cut_off() {
-    let outline = three_nodes(&[Feature::CleanupConfigs]).with_faults(&[]);
-    check_noticed(&outline, "cleanup trusts the session timeout", OUTDATED);
-}
-
-#[test]
-fn a_recovered_cluster_does_not_apply_the_retention_that_its_survivor_knows() {
-    let outline = three_nodes(&[Feature::CleanupConfigs, Feature::Recovery]);
-    check_reached(&outline.with_faults(&[]), &[LOST_CHANGE]);
 }

@@ -9,7 +9,6 @@ use super::super::features::Feature;
 use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::sim::Sim;
-use super::super::stored::{check_reached, three_nodes};
 use super::TOPIC_PREFIX;
 use crate::broker::configs::{BROKER, SET, TOPIC, edit_of};
 use crate::broker::security::{allow, create_acl, quota_of};
@@ -310,9 +309,4 @@ impl Run {
         (self.sim.tally).add(NEVER, dropped.filter(|_| is_overdue).count() as u64);
         Some(())
     }
-}
-
-#[test]
-fn commands_to_any_node_take_effect_before_their_deadlines_or_never() {
-    check_reached(&three_nodes(&[Feature::Commands]).with_faults(&[]), EVENTS);
 }

@@ -1,16 +1,14 @@
 //! Checks that a coordinator which is cut off returns no offset that its successor has overwritten.
 
 use super::super::admin::FIRST_TOPIC;
-use super::super::features::Feature;
 use super::super::run::Run;
-use super::super::stored::{check_noticed, check_reached, three_nodes};
 use crate::broker::text;
 use crate::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_wire::messages::FindCoordinatorRequest;
 
-const OLD_OFFSET: &str = "a former coordinator returns an overwritten offset";
+pub const OLD_OFFSET: &str = "a former coordinator returns an overwritten offset";
 
 const REPLACED: &str = "check: offset of a coordinator that was replaced";
 pub const EVENTS: &[&str] = &[REPLACED];
@@ -63,11 +61,4 @@ impl Run {
         }
         Some(())
     }
-}
-
-#[test]
-fn a_coordinator_that_is_cut_off_returns_no_overwritten_offset() {
-    let outline = three_nodes(&[Feature::CutOffCoordinator]).with_faults(&[]);
-    check_reached(&outline, EVENTS);
-    check_noticed(&outline, "a new coordinator does not wait", OLD_OFFSET);
 }

@@ -1,11 +1,8 @@
 //! A former replica that returns while the metadata still names a dead leader. That leader's disk
 //! may be gone, so it proves nothing.
 
-use super::super::copies::LAST_COPY_DELETED;
 use super::super::faults::restart;
-use super::super::features::Feature;
 use super::super::run::Run;
-use super::super::stored::{check_noticed, check_reached, three_nodes};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::MIN_ISR_KEY;
@@ -73,15 +70,4 @@ impl Run {
             .check_kept(if is_lost { former } else { leader }, id, stream);
         self.delete_topic_of(id)
     }
-}
-
-#[test]
-fn a_dead_leader_that_is_not_yet_fenced_allows_no_deletion() {
-    let outline = three_nodes(&[Feature::DeadLeader]).with_faults(&[]);
-    check_reached(&outline, EVENTS);
-    check_noticed(
-        &outline,
-        "a leader runs until it is fenced",
-        LAST_COPY_DELETED,
-    );
 }

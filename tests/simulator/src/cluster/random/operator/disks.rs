@@ -1,14 +1,11 @@
 //! Nodes that start on an empty data directory, with another number of shards: by mistake before
 //! their disk is mounted, or on a new machine.
 
-use super::super::copies::LAST_COPY_DELETED;
 use super::super::faults::restart;
 use super::super::features::Feature;
 use super::super::ledger::PartitionId;
-use super::super::outline::Outline;
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::{check_noticed, check_reached};
 use super::TOPIC_PREFIX;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
@@ -16,10 +13,11 @@ use thalweg_base::random::Random;
 const BORN_OFFLINE: &str = "a new topic on a running node has no leader";
 const SHOWN_AS_LED: &str = "a lost partition is shown with a leader";
 
-const DISK_RETURNS: &str = "operator: the real disk returns with a last copy on a missing shard";
-const SMALLER_MACHINE: &str =
+pub const DISK_RETURNS: &str =
+    "operator: the real disk returns with a last copy on a missing shard";
+pub const SMALLER_MACHINE: &str =
     "operator: a smaller machine replaces the only replica of a partition";
-const FOUNDER_REPLACED: &str = "operator: the founder of a grown cluster is replaced";
+pub const FOUNDER_REPLACED: &str = "operator: the founder of a grown cluster is replaced";
 pub const EVENTS: &[&str] = &[DISK_RETURNS, SMALLER_MACHINE, FOUNDER_REPLACED];
 
 impl Run {
@@ -127,22 +125,4 @@ impl Run {
             self.try_write(*id, 0);
         }
     }
-}
-
-#[test]
-fn a_start_on_an_empty_directory_with_fewer_shards_costs_the_real_disk_nothing() {
-    let outline = Outline::of(&[2; 3]).with(&[Feature::EmptyDirectory]);
-    let outline = outline.with_faults(&[]);
-    check_reached(&outline, &[DISK_RETURNS]);
-    let bugs = "a lost replica changes its shard + records are removed without proof";
-    check_noticed(&outline, bugs, LAST_COPY_DELETED);
-}
-
-#[test]
-fn the_partitions_of_a_replaced_founder_reuse_no_offset_before_an_election() {
-    let outline = Outline::of(&[2; 3]).with(&[Feature::Growth, Feature::ReplacedMachine]);
-    check_reached(
-        &outline.with_faults(&[]),
-        &[SMALLER_MACHINE, FOUNDER_REPLACED],
-    );
 }

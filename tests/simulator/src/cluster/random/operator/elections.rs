@@ -5,7 +5,6 @@ use super::super::features::Feature;
 use super::super::ledger::PartitionId;
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::{check_reached, three_nodes};
 use thalweg_base::Span;
 use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::random::Random;
@@ -14,8 +13,8 @@ use thalweg_runtime::sim::LinkSpeed;
 
 const SHORTER_LOG_ELECTED: &str = "an election prefers a shorter log to that of a running replica";
 
-const SCATTERED: &str = "operator: the longest logs of one replica set are on different nodes";
-const RECOVERED: &str = "operator: cluster recovered from one node";
+pub const SCATTERED: &str = "operator: the longest logs of one replica set are on different nodes";
+pub const RECOVERED: &str = "operator: cluster recovered from one node";
 pub const EVENTS: &[&str] = &[SCATTERED, RECOVERED];
 
 impl Run {
@@ -140,18 +139,4 @@ impl Run {
         }
         ids.iter().try_for_each(|id| self.read_back(*id))
     }
-}
-
-#[test]
-fn an_unclean_election_gives_each_partition_the_longest_running_log() {
-    let outline = three_nodes(&[Feature::ScatteredElection]).with_small_limits();
-    check_reached(&outline.with_faults(&[]), &[SCATTERED]);
-}
-
-#[test]
-fn a_recovered_cluster_keeps_all_records_of_its_survivor() {
-    check_reached(
-        &three_nodes(&[Feature::Recovery]).with_faults(&[]),
-        &[RECOVERED],
-    );
 }

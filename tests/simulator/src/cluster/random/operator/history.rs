@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::super::faults::restart;
-use super::super::features::Feature;
 use super::super::ledger::{PartitionId, label_of};
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::{check_noticed, check_reached, three_nodes};
 use crate::broker::configs::{BROKER, TOPIC};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
@@ -16,11 +14,11 @@ use thalweg_replication::{FOLLOWER_RATE, LEADER_RATE};
 use thalweg_runtime::sim::LinkSpeed;
 
 const COPY_RESTARTS: &str = "a copy starts again after an interruption";
-const BLOCKED: &str = "a throttled move keeps another partition unwritable";
+pub const BLOCKED: &str = "a throttled move keeps another partition unwritable";
 
-const LONG_ABSENCE: &str = "history: a follower returns after more than 32 epochs";
-const INTERRUPTED: &str = "history: the copy of a long history is interrupted";
-const OVERTAKEN: &str = "history: a replica set overtakes a throttled one on the same link";
+pub const LONG_ABSENCE: &str = "history: a follower returns after more than 32 epochs";
+pub const INTERRUPTED: &str = "history: the copy of a long history is interrupted";
+pub const OVERTAKEN: &str = "history: a replica set overtakes a throttled one on the same link";
 pub const EVENTS: &[&str] = &[LONG_ABSENCE, INTERRUPTED, OVERTAKEN];
 
 /// How long a node that has nothing to copy may need to rejoin an ISR.
@@ -163,17 +161,4 @@ impl Run {
         self.heal()?;
         self.read_back(moved)
     }
-}
-
-#[test]
-fn a_long_history_costs_no_record_and_no_second_copy() {
-    let outline = three_nodes(&[Feature::LongHistory]).with_small_limits();
-    check_reached(&outline.with_faults(&[]), &[LONG_ABSENCE, INTERRUPTED]);
-}
-
-#[test]
-fn a_throttled_move_delays_no_other_partition() {
-    let outline = three_nodes(&[Feature::ThrottledMove]).with_faults(&[]);
-    check_reached(&outline, &[OVERTAKEN]);
-    check_noticed(&outline, "catch-up stops at a throttled set", BLOCKED);
 }

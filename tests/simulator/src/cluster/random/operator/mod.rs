@@ -4,18 +4,18 @@
 //! other modules have procedures. Each begins in a healthy cluster, has topics of its own, draws
 //! its nodes, sizes and waits, and heals the cluster again. `tools` has what they share.
 
-mod acks_one;
-mod backups;
-mod cleanup;
-mod commands;
-mod coordinator;
-mod dead_leader;
-mod disks;
-mod elections;
-mod history;
-mod shrink;
-mod status;
-mod stranded;
+pub mod acks_one;
+pub mod backups;
+pub mod cleanup;
+pub mod commands;
+pub mod coordinator;
+pub mod dead_leader;
+pub mod disks;
+pub mod elections;
+pub mod history;
+pub mod shrink;
+pub mod status;
+pub mod stranded;
 mod tools;
 
 use super::features::Feature;

@@ -2,9 +2,7 @@
 
 use super::super::super::roster::unregistration;
 use super::super::faults::restart;
-use super::super::features::Feature;
 use super::super::run::Run;
-use super::super::stored::{check_reached, three_nodes};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 
@@ -55,12 +53,4 @@ impl Run {
         self.heal()?;
         self.read_back(id)
     }
-}
-
-#[test]
-fn a_cluster_that_has_shrunk_to_two_nodes_survives_a_new_disk() {
-    check_reached(
-        &three_nodes(&[Feature::ShrinkToTwo]).with_faults(&[]),
-        EVENTS,
-    );
 }

@@ -4,10 +4,8 @@
 //! partitions to the responses.
 
 use super::super::admin::FIRST_TOPIC;
-use super::super::features::Feature;
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::{check_reached, three_nodes};
 use crate::broker::configs::{SET, TOPIC, edit_of};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
@@ -120,10 +118,4 @@ impl Run {
         }
         Some(())
     }
-}
-
-#[test]
-fn the_status_shows_a_lasting_fault_of_a_broker_or_a_separate_controller() {
-    let outline = three_nodes(&[Feature::SeparateControllers, Feature::HiddenFault]);
-    check_reached(&outline.with_faults(&[]), EVENTS);
 }

@@ -1,9 +1,6 @@
 //! Makes a producer retry batches that are older than the five which a partition remembers.
 
-use super::super::features::Feature;
-use super::super::producer::OUT_OF_ORDER;
 use super::super::run::Run;
-use super::super::stored::{check_noticed, check_reached, three_nodes};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
 
@@ -39,11 +36,4 @@ impl Run {
         self.advance(Span::seconds(4));
         Some(())
     }
-}
-
-#[test]
-fn random_runs_notice_a_retry_that_is_refused_as_out_of_order() {
-    let outline = three_nodes(&[Feature::StrandedBatches]).with_faults(&[]);
-    check_reached(&outline, &["producer: old retry confirmed"]);
-    check_noticed(&outline, "an old retry is out of order", OUT_OF_ORDER);
 }

@@ -1,0 +1,26 @@
+//! The tests of the program `thalweg` and of the released library.
+//!
+//!     cargo test --test all serve::    one module
+//!
+//! They are one program, so that `support` is compiled and the library is linked only once. They
+//! share a process, so a test must not change its environment or working directory.
+
+mod support;
+
+mod commands;
+mod console;
+mod console_records;
+mod demo;
+mod doctor;
+mod golden;
+mod hostile;
+mod inspect;
+mod metrics;
+mod readme;
+mod released_types;
+mod secure_init;
+mod serve;
+mod terminal;
+mod top;
+mod tuning;
+mod versus;

@@ -1,0 +1,8 @@
+//! Tests of the checks that the simulated clients make.
+
+mod fetched;
+mod order;
+
+use bytes::Bytes;
+
+pub use simulator::clients::*;

@@ -1,0 +1,71 @@
+//! Scripted tests of one simulated broker with several shards, whose clients send real frames.
+
+mod admin;
+mod admin_apis;
+mod broker_configs;
+mod broker_ids;
+mod consumer_groups;
+mod conversions;
+mod damage;
+mod dead_letters;
+mod decompression;
+mod durable;
+mod epochs;
+mod error_messages;
+mod fetch;
+mod group_configs;
+mod group_kinds;
+mod group_lag;
+mod groups;
+mod hostile;
+mod join_group;
+mod large_responses;
+mod limits;
+mod listener_updates;
+mod loggers;
+mod memory;
+mod metadata;
+mod mirror_append;
+mod mirror_state;
+mod operators;
+mod produce;
+mod records;
+mod relaxed;
+mod reports;
+mod retention;
+mod security;
+mod sessions;
+mod sessions_random;
+mod share_lag;
+mod shares;
+mod stages;
+mod steering;
+mod streams;
+mod topic_traffic;
+mod transactional_offsets;
+mod transactions;
+mod transactions_v2;
+mod turns;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use simulator::broker::*;
+use thalweg_admin::Loggers;
+use thalweg_base::{ByteCount, NodeId, ShardId, Span};
+use thalweg_journal::Settings;
+use thalweg_runtime::Watched;
+use thalweg_runtime::sim::{DiskFaults, Notice, SocketId, World};
+use thalweg_shard::{Addresses, Shard, ShardConfig, ShardError};
+use thalweg_wire::batch::{BatchBuilder, records};
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::produce_response::PartitionProduceResponse;
+use thalweg_wire::messages::*;
+use thalweg_wire::{StrBytes, client};
+
+/// The broker's allocator, which is faster than the C library's.
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::Allocator = thalweg_runtime::Allocator;

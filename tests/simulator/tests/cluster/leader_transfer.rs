@@ -1,0 +1,76 @@
+//! Planned leader changes under an `acks=1` producer, on links that are slower than the client.
+
+use super::Cluster;
+use super::elections::{with_configs, write};
+use simulator::broker::{batch_of, produce_of};
+use thalweg_base::Span;
+use thalweg_runtime::sim::LinkSpeed;
+
+const TOPIC: &str = "t";
+const REPLICAS: [usize; 3] = [2, 3, 4];
+
+/// Writes to whichever node believes that it leads, until `is_done`. Returns the acknowledged
+/// values.
+fn write_until(
+    cluster: &mut Cluster,
+    prefix: &str,
+    is_done: impl Fn(&mut Cluster) -> bool,
+) -> Vec<Vec<u8>> {
+    let (mut acked, mut sent) = (Vec::new(), 0);
+    cluster.until(prefix, |cluster| {
+        for node in REPLICAS {
+            if cluster.serves(node) && cluster.leader(node, TOPIC, 0) == Some(node) {
+                sent += 1;
+                let value = format!("{prefix} {sent}").into_bytes();
+                let request = produce_of(TOPIC, 0, 1, batch_of(&value));
+                let response = cluster.call_within(Span::seconds(1), node, &request, 9);
+                let code = response.map(|it| it.responses[0].partition_responses[0].error_code);
+                acked.extend((code == Some(0)).then_some(value));
+            }
+        }
+        is_done(cluster)
+    });
+    acked
+}
+
+/// Restarts the preferred leader. Returns how many acknowledged records its shutdown has lost, and
+/// how many its return.
+fn lost_in_a_restart(seed: u64) -> [usize; 2] {
+    let (mut cluster, leader) = (with_configs(seed, 1, &[&[2, 3, 4]], &[]), REPLICAS[0]);
+    // A leader that is the controller would learn of the change before its followers.
+    assert!(!REPLICAS.contains(&cluster.controller_node()));
+    let speed = LinkSpeed {
+        delay: Span::millis(20),
+        connection_delay_max: Span(0),
+        bytes_per_second: None,
+    };
+    for from in REPLICAS {
+        (REPLICAS.iter()).for_each(|to| cluster.net.set_link(from, *to, speed));
+    }
+
+    cluster.stop(leader);
+    let leaving = write_until(&mut cluster, "it stops", |it| !it.is_up(leader));
+    cluster.boot(leader);
+    let returning = write_until(&mut cluster, "it leads again", |it| {
+        it.serves(leader)
+            && REPLICAS
+                .iter()
+                .all(|node| it.leader(*node, TOPIC, 0) == Some(leader))
+    });
+    cluster.until_healthy();
+    write(&mut cluster, 0, "last");
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    let stored = cluster.values_on_disk(leader, stream);
+    [leaving, returning].map(|acked| {
+        assert!(!acked.is_empty(), "seed {seed}: nothing was written");
+        acked.iter().filter(|it| !stored.contains(it)).count()
+    })
+}
+
+#[test]
+fn a_shutdown_and_a_preferred_election_lose_no_acks_1_record() {
+    for seed in 1..=3 {
+        assert_eq!(lost_in_a_restart(seed), [0, 0], "seed {seed}");
+    }
+}

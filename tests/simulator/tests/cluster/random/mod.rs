@@ -1,0 +1,10 @@
+//! Tests of the random simulation itself: fixed outlines reach their events, and notice planted
+//! bugs.
+
+mod coverage;
+mod little_memory;
+mod operator;
+mod outline;
+mod stored;
+
+pub use simulator::cluster::random::*;

@@ -1,0 +1,14 @@
+//! Tests that each of the operator's procedures reaches its events, or notices a planted bug.
+
+mod acks_one;
+mod backups;
+mod cleanup;
+mod commands;
+mod coordinator;
+mod dead_leader;
+mod disks;
+mod elections;
+mod history;
+mod shrink;
+mod status;
+mod stranded;
