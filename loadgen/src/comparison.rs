@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::broker_spec::{BrokerKind, RELAXED};
 use crate::limits::Baseline;
-use crate::report::{Percentiles, Report, grouped, with_shared_cores};
+use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_shared_cores};
 
 /// One broker's runs.
 pub struct BrokerRuns {
@@ -18,6 +18,8 @@ pub struct BrokerRuns {
 pub struct Comparison {
     brokers: Vec<BrokerRuns>,
     machine: Baseline,
+    /// The number of floors that were removed from `machine`, because a broker was faster.
+    slow_floors: usize,
 }
 
 /// A named metric and the function that extracts it from a report.
@@ -43,12 +45,21 @@ pub const PRODUCED: Figure = Figure {
     name: "records/s produced",
     of: |it| it.produced.as_ref()?.records_per_second,
 };
-pub const RATE_KEPT: Figure = Figure {
-    name: "share of the offered rate",
-    of: |it| {
-        it.rate_kept
-            .or_else(|| Some((PRODUCED.of)(it)? / it.rate_wanted?))
-    },
+pub const PRODUCERS: Figure = Figure {
+    name: "producers that saturate the broker",
+    of: |it| Some(it.conditions.saturation.as_ref()?.producers.into()),
+};
+pub const WARM_UP: Figure = Figure {
+    name: "warm-up s",
+    of: |it| Some(it.conditions.warm_up?.seconds),
+};
+pub const COMPILER: Figure = Figure {
+    name: "% of broker CPU in the JIT compiler",
+    of: |it| Some(100.0 * it.conditions.compiler_share?),
+};
+pub const BROKER_CORES: Figure = Figure {
+    name: "broker cores",
+    of: |it| it.broker.cpu_cores,
 };
 pub const MEGABYTES: Figure = Figure {
     name: "MB/s",
@@ -175,9 +186,10 @@ pub const P99_OF_FLUSH: Figure = Figure {
     of: |it| it.shares?.p99_of_flush,
 };
 
-const ALL: [Figure; 30] = [
+const ALL: [Figure; 34] = [
     RECORDS,
     MEGABYTES,
+    PRODUCERS,
     P50,
     P99,
     P99_9,
@@ -195,6 +207,9 @@ const ALL: [Figure; 30] = [
     SHARD_STALL,
     STEERED,
     BROKER_CPU,
+    BROKER_CORES,
+    WARM_UP,
+    COMPILER,
     CLIENT_CPU,
     RESIDENT,
     GROWTH,
@@ -208,9 +223,35 @@ const ALL: [Figure; 30] = [
     P99_OF_FLUSH,
 ];
 
+/// The figures that include the time in the producers' queues.
+const LATENCIES: [Figure; 16] = [
+    P50,
+    P99,
+    P99_9,
+    MAX,
+    BEST_P99,
+    WORST_P99,
+    PUBLISH_P50,
+    PUBLISH_P99,
+    PUBLISH_P99_9,
+    END_TO_END_P99,
+    ALONE_P99,
+    P99_RISE,
+    P99_STEP,
+    JAVA_REQUEST,
+    P50_OF_FLUSH,
+    P99_OF_FLUSH,
+];
+
+impl Figure {
+    fn is_latency(self) -> bool {
+        LATENCIES.iter().any(|it| it.name == self.name)
+    }
+}
+
 /// Returns a latency percentile, or `None` if the run failed verification.
 fn latency(report: &Report, of: fn(&Percentiles) -> f64) -> Option<f64> {
-    report.latency().map(of)
+    report.recorded_latency().map(of)
 }
 
 /// Returns the producers' latency, if the run's main latency is that of its consumers.
@@ -220,6 +261,10 @@ fn beside_consumers(report: &Report) -> Option<&Percentiles> {
 }
 
 impl BrokerRuns {
+    fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.rounds.iter().flatten()
+    }
+
     /// Counts the runs that failed verification.
     fn failed(&self) -> usize {
         let completed = self.rounds.iter().flatten();
@@ -235,21 +280,64 @@ impl BrokerRuns {
 }
 
 impl Comparison {
-    pub fn new(brokers: Vec<BrokerRuns>, machine: Baseline) -> Self {
-        Self { brokers, machine }
+    pub fn new(brokers: Vec<BrokerRuns>, mut machine: Baseline) -> Self {
+        let reports: Vec<&Report> = brokers.iter().flat_map(BrokerRuns::reports).collect();
+        let slow_floors = machine.remove_slow_floors(&reports);
+        Self {
+            brokers,
+            machine,
+            slow_floors,
+        }
+    }
+
+    /// Returns the machine's limits, without the floors that were slower than a broker.
+    pub fn machine(&self) -> &Baseline {
+        &self.machine
+    }
+
+    /// Returns every reason to distrust the figures.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut all = warnings_of(self.brokers.iter().flat_map(BrokerRuns::reports));
+        if self.slow_floors > 0 {
+            all.push(format!(
+                "a broker was faster than {} of the bare writers, which are not shown as floors",
+                self.slow_floors
+            ));
+        }
+        all
+    }
+
+    /// Returns the overload to show in place of `figure`, if that is a latency of a missed rate.
+    pub fn overload(&self, broker: &str, figure: Figure) -> Option<Overload> {
+        let runs = self.broker(broker)?;
+        let is_measured = runs.figures(figure)?.iter().any(Option::is_some);
+        Overload::among(runs.reports()).filter(|_| is_measured && figure.is_latency())
     }
 
     fn broker(&self, name: &str) -> Option<&BrokerRuns> {
         self.brokers.iter().find(|it| it.name == name)
     }
 
+    /// Returns the spread of a metric over the rounds. An overloaded broker has no latencies.
     pub fn values(&self, broker: &str, figure: Figure) -> Option<Spread> {
+        if self.overload(broker, figure).is_some() {
+            return None;
+        }
         let figures = self.broker(broker)?.figures(figure)?;
         Spread::of(figures.into_iter().flatten().collect())
     }
 
-    /// Returns the spread of the per-round ratios of two brokers' metrics.
+    /// Returns the spread of the per-round ratios of two brokers' metrics, if both kept their rate.
     pub fn ratio(&self, [first, second]: [&str; 2], figure: Figure) -> Option<Spread> {
+        let reports = self
+            .broker(first)?
+            .reports()
+            .chain(self.broker(second)?.reports());
+        // The latency of a closed loop grows with its producers.
+        let has_same_queue = self.values(first, PRODUCERS) == self.values(second, PRODUCERS);
+        if Overload::among(reports).is_some() || (figure.is_latency() && !has_same_queue) {
+            return None;
+        }
         let ours = self.broker(first)?.figures(figure)?;
         let theirs = self.broker(second)?.figures(figure)?;
         let pairs = ours.into_iter().zip(theirs);
@@ -275,6 +363,9 @@ impl Comparison {
             self.write(figure, &mut out);
         }
         self.machine.write(&mut out);
+        for warning in self.warnings() {
+            let _ = writeln!(out, "warning: {warning}");
+        }
         out
     }
 
@@ -303,14 +394,19 @@ impl Comparison {
 
     /// Writes one metric's values and ratios, if any broker has it.
     fn write(&self, figure: Figure, out: &mut String) {
-        let brokers = self.brokers.iter();
-        let values = brokers.filter_map(|it| Some((it, self.values(&it.name, figure)?)));
-        for (at, (broker, values)) in values.enumerate() {
+        let cell = |broker: &str| {
+            if let Some(overload) = self.overload(broker, figure) {
+                return Some(overload.to_string());
+            }
+            let (min, median, max) = self.values(broker, figure)?.short();
+            Some(format!("{median:>14}  [{min} .. {max}]"))
+        };
+        let names = self.brokers.iter().map(|it| &it.name);
+        for (at, (broker, cell)) in names.filter_map(|it| Some((it, cell(it)?))).enumerate() {
             if at == 0 {
                 let _ = writeln!(out, "{}", figure.name);
             }
-            let (min, median, max) = values.short();
-            let _ = writeln!(out, "  {:<14} {median:>14}  [{min} .. {max}]", broker.name);
+            let _ = writeln!(out, "  {broker:<14} {cell}");
         }
         let others = self.brokers.iter().skip(1);
         let mut pairs: Vec<[&str; 2]> = others
@@ -360,158 +456,4 @@ pub fn short(value: f64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::limits::MachineLimits;
-    use crate::report::SideReport;
-
-    /// Builds a broker's runs from rates, where `None` is a run that could not be executed.
-    fn broker(name: &str, rates: &[Option<f64>]) -> BrokerRuns {
-        let report = |rate: f64| {
-            let mut report = Report {
-                produced: Some(SideReport {
-                    records_per_second: Some(rate),
-                    ..SideReport::default()
-                }),
-                ..Report::default()
-            };
-            report.ledger.holds = true;
-            report
-        };
-        BrokerRuns {
-            name: name.to_string(),
-            rounds: rates.iter().map(|it| it.map(report)).collect(),
-        }
-    }
-
-    fn rates(rates: [f64; 3]) -> Vec<Option<f64>> {
-        rates.map(Some).to_vec()
-    }
-
-    fn compared(brokers: Vec<BrokerRuns>) -> Comparison {
-        Comparison::new(brokers, Baseline::default())
-    }
-
-    fn spread(min: f64, median: f64, max: f64) -> Option<Spread> {
-        Some(Spread { min, median, max })
-    }
-
-    #[test]
-    fn ratios_are_taken_within_a_round() {
-        // A machine that slows down by half in every round: the ratio stays.
-        let comparison = compared(vec![
-            broker("a", &rates([400.0, 200.0, 100.0])),
-            broker("b", &rates([100.0, 50.0, 25.0])),
-        ]);
-
-        assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(4.0, 4.0, 4.0));
-        assert_eq!(comparison.values("b", RECORDS), spread(25.0, 50.0, 100.0));
-        assert!(comparison.summary().contains("4.00 x [4.00 .. 4.00]"));
-        assert_eq!(comparison.ratio(["a", "b"], OF_FLUSHED), None);
-    }
-
-    #[test]
-    fn a_missing_round_does_not_shift_the_others() {
-        let comparison = compared(vec![
-            broker("a", &[None, Some(200.0), Some(100.0)]),
-            broker("b", &rates([100.0, 50.0, 50.0])),
-        ]);
-
-        assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(2.0, 3.0, 4.0));
-        assert_eq!(comparison.values("a", RECORDS), spread(100.0, 150.0, 200.0));
-    }
-
-    #[test]
-    fn one_failed_verification_removes_a_brokers_figures_and_ratios() {
-        for failing in ["a", "b"] {
-            let mut brokers = vec![
-                broker("a", &rates([400.0, 200.0, 100.0])),
-                broker("b", &rates([100.0, 50.0, 25.0])),
-            ];
-            let runs = brokers.iter_mut().find(|it| it.name == failing).unwrap();
-            runs.rounds[1].as_mut().unwrap().ledger.holds = false;
-            let comparison = compared(brokers);
-
-            let summary = comparison.summary();
-
-            let expected =
-                format!("{failing}: 1 of 3 runs do not hold: no figures of it, and no ratio");
-            assert!(summary.contains(&expected), "{summary}");
-            assert!(!summary.contains(" x ["), "{summary}");
-            assert!(!summary.contains(&format!("\n  {failing} ")), "{summary}");
-            assert_eq!(comparison.values(failing, RECORDS), None);
-            let other = if failing == "a" { "b" } else { "a" };
-            assert!(comparison.values(other, RECORDS).is_some());
-        }
-    }
-
-    #[test]
-    fn a_remote_broker_has_no_cpu_or_memory_figures() {
-        let mut brokers = vec![
-            broker("near", &rates([4.0, 4.0, 4.0])),
-            broker("far", &rates([1.0, 1.0, 1.0])),
-        ];
-        for report in brokers[0].rounds.iter_mut().flatten() {
-            report.broker.cpu_seconds_per_gb = Some(0.5);
-            report.broker.resident_mib = Some(600.0);
-        }
-
-        let summary = compared(brokers).summary();
-
-        let (_, of_broker) = summary.split_once("broker CPU s/GB\n").unwrap();
-        assert!(
-            of_broker.contains("near") && of_broker.contains("600"),
-            "{summary}"
-        );
-        assert!(!of_broker.contains("far"), "{summary}");
-    }
-
-    #[test]
-    fn machine_limits_are_reported_if_measured() {
-        let marks = MachineLimits {
-            flushed_mb_s: 2_180.0,
-            ..MachineLimits::default()
-        };
-
-        let summary = Comparison::new(Vec::new(), marks.into()).summary();
-
-        assert!(
-            summary.contains("the machine: flushed 2180 MB/s"),
-            "{summary}"
-        );
-        let unknown = compared(Vec::new()).summary();
-        assert!(!unknown.contains("the machine"), "{unknown}");
-    }
-
-    #[test]
-    fn a_summary_names_each_brokers_replicas_and_warns_if_they_differ() {
-        let broker = |(name, replicas): (&str, u16)| BrokerRuns {
-            name: name.to_string(),
-            rounds: vec![Some(Report {
-                guarantees: Some(thalweg_load::Guarantees {
-                    replicas,
-                    ..Default::default()
-                }),
-                ..Report::default()
-            })],
-        };
-        for other in [1, 3] {
-            let brokers = [("a", 3), ("b", other)].map(broker);
-
-            let summary = Comparison::new(brokers.into(), Baseline::default()).summary();
-
-            assert!(summary.contains("a: 3 replicas"), "{summary}");
-            assert_eq!(summary.contains("factors differ"), other == 1, "{summary}");
-        }
-    }
-
-    #[test]
-    fn relaxed_topics_are_compared_with_kafkas_default_too() {
-        let brokers = [("thalweg", 1.0), (RELAXED, 6.0), ("kafka", 2.0)];
-
-        let summary = compared(brokers.map(|it| broker(it.0, &[Some(it.1)])).into()).summary();
-
-        let line = summary.lines().find(|it| it.contains("relaxed / kafka"));
-        assert!(line.unwrap().contains("3.00 x"), "{summary}");
-    }
-}
+mod tests;

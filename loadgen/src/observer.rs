@@ -1,12 +1,16 @@
 //! Observes a run: shows progress, and samples the broker, the disk and loadgen itself at the start
 //! and end of the measured phase.
 
+mod cpu;
+
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use thalweg_load::{Latencies, Length, Observer, Outcome, Tick};
+
+pub use cpu::{JvmSample, StealSample};
 
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};
@@ -41,6 +45,8 @@ pub struct Samples {
     pub client: Option<ProcessSample>,
     pub disk: Option<DiskSample>,
     pub metrics: Option<MetricsSample>,
+    pub jvm: Option<JvmSample>,
+    pub steal: Option<StealSample>,
     /// The bytes that the broker has read from disks, not from the page cache.
     pub read_bytes: Option<u64>,
     /// Number of brokers killed so far.
@@ -117,6 +123,8 @@ impl<'a> RunObserver<'a> {
             client: ProcessSample::of_self(),
             disk: self.local.data.as_deref().and_then(DiskSample::under),
             metrics: metrics.and_then(Result::ok),
+            jvm: JvmSample::of(&self.local.pids),
+            steal: StealSample::now(),
             read_bytes: read_bytes(&self.local.pids),
         }
     }

@@ -1,7 +1,10 @@
 //! The report of a run, as a table and as JSON.
 
+mod broker;
 mod check;
+mod conditions;
 mod ledger;
+mod overload;
 #[cfg(test)]
 mod tests;
 
@@ -10,15 +13,16 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 use thalweg_load::{Guarantees, Outcome, Side, error_name};
-use thalweg_runtime::probe::share_reached;
 
+pub use broker::BrokerReport;
+pub use conditions::{Conditions, warnings_of};
 pub use ledger::{GroupReport, LedgerReport};
+pub use overload::Overload;
 
 use crate::java::JavaReport;
 use crate::latency_step::Step;
 use crate::limits::{LimitRatios, MachineLimits};
-use crate::metrics::ShardsReport;
-use crate::observer::{Samples, resident_mib};
+use crate::observer::Samples;
 use crate::timeline::Timeline;
 
 /// Percentiles in microseconds.
@@ -53,28 +57,6 @@ pub struct SideReport {
     pub overdue: u64,
     /// Produce latency before the groups started to read a backlog.
     pub before_us: Option<Percentiles>,
-}
-
-/// The broker's CPU, memory and disk usage in the measured phase of a verified run.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct BrokerReport {
-    /// Number of brokers killed on purpose. Their resource usage is included.
-    #[serde(default)]
-    pub kills: u32,
-    pub cpu_seconds_per_gb: Option<f64>,
-    pub cpu_cores: Option<f64>,
-    pub resident_mib: Option<f64>,
-    pub context_switches_per_second: Option<f64>,
-    /// Bytes written to the broker's disk, by all programs, per byte produced.
-    pub disk_bytes_per_byte: Option<f64>,
-    /// Bytes that the broker read from the disk per byte consumed.
-    #[serde(default)]
-    pub read_bytes_per_byte: Option<f64>,
-    pub flushes_per_second: Option<f64>,
-    pub flushes_per_acknowledgement: Option<f64>,
-    /// Shard metrics, if the broker is a Thalweg whose metrics were scraped.
-    #[serde(default)]
-    pub shards: Option<ShardsReport>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -125,6 +107,9 @@ pub struct Report {
     /// Whether the run began although the wait for an idle disk had timed out.
     #[serde(default)]
     pub disk_was_busy: bool,
+    /// Steal time, and how a comparison prepared the broker.
+    #[serde(default)]
+    pub conditions: Conditions,
     /// Number of rejected batches by Kafka error code.
     pub errors: BTreeMap<i16, u64>,
     pub failure: Option<String>,
@@ -158,6 +143,7 @@ impl Report {
             round: 0,
             guarantees: outcome.guarantees.clone(),
             shared_cores: None,
+            conditions: Conditions::between(&samples.0, &samples.1),
             seconds,
             batch_records: outcome.batch_records,
             batch_bytes: outcome.batch_bytes.0,
@@ -204,7 +190,7 @@ impl Report {
             .produced
             .as_ref()
             .filter(|_| produced.is_some())
-            .and(self.latency())
+            .and(self.recorded_latency())
             .map(|it| (it.p50, it.p99));
         self.shares = Some(LimitRatios::of(
             limits,
@@ -232,8 +218,14 @@ impl Report {
         self.consumed.as_ref().or(self.produced.as_ref())
     }
 
-    /// Returns the latency that characterizes the workload.
+    /// Returns the latency that characterizes the workload. An overloaded run has none.
     pub fn latency(&self) -> Option<&Percentiles> {
+        self.recorded_latency()
+            .filter(|_| self.overload().is_none())
+    }
+
+    /// Returns that latency even for an overloaded run, for which it must not be shown.
+    pub fn recorded_latency(&self) -> Option<&Percentiles> {
         let side = if self.is_chase {
             self.produced.as_ref()
         } else {
@@ -246,13 +238,15 @@ impl Report {
         let mut out = String::new();
         self.write_title(&mut out);
         self.write_guarantees(&mut out);
+        self.conditions.write(&mut out);
+        let has_latency = self.overload().is_none();
         for (name, side) in [("produced", &self.produced), ("consumed", &self.consumed)] {
             if let Some(side) = side {
-                side.write(name, &mut out);
+                side.write(name, has_latency, &mut out);
             }
         }
         self.write_rate(&mut out);
-        if let Some(step) = self.step {
+        if let Some(step) = self.step.filter(|_| has_latency) {
             let _ = writeln!(
                 out,
                 "  p99 over time  largest change after {:.0} s: from {} to {} ({:.2} times)",
@@ -264,7 +258,7 @@ impl Report {
         }
         self.write_intervals(&mut out);
         self.broker.write(&mut out);
-        if let Some(shares) = &self.shares {
+        if let Some(shares) = self.shares.filter(|_| has_latency) {
             shares.write(&mut out);
         }
         if let Some(cpu) = self.own_cpu_seconds_per_gb {
@@ -278,6 +272,9 @@ impl Report {
         }
         if let Some(failure) = &self.failure {
             let _ = writeln!(out, "  BROKE OFF      {failure}");
+        }
+        for warning in self.warnings() {
+            let _ = writeln!(out, "  WARNING        {warning}");
         }
         if !self.is_valid() {
             out.push_str("  No speed is reported: the run does not hold.\n");
@@ -302,13 +299,13 @@ impl Report {
             }
         }
         out.push('\n');
-        if self.disk_was_busy {
-            out.push_str("  the disk was not idle when this run began\n");
-        }
     }
 
-    /// Writes the tables with one line per interval.
+    /// Writes the tables with one line per interval, unless the run was overloaded.
     pub fn write_intervals(&self, out: &mut String) {
+        if self.overload().is_some() {
+            return;
+        }
         self.timeline.write(out);
         if let Some(java) = &self.java {
             java.write(out);
@@ -329,9 +326,8 @@ impl Report {
     }
 
     fn write_rate(&self, out: &mut String) {
-        let reached = self.produced.as_ref().and_then(|it| it.records_per_second);
-        if let (Some(wanted), Some(reached)) = (self.rate_wanted, reached) {
-            let share = 100.0 * self.rate_kept.unwrap_or(share_reached(reached, wanted));
+        if let (Some(wanted), Some(kept)) = (self.rate_wanted, self.share_of_rate()) {
+            let share = 100.0 * kept;
             let wanted = grouped(wanted);
             let _ = writeln!(out, "  of the rate    {share:.1} % of {wanted} records/s");
         }
@@ -373,14 +369,7 @@ impl SideReport {
         }
     }
 
-    fn write(&self, name: &str, out: &mut String) {
-        if let (Some(rate), Some(speed)) = (self.records_per_second, self.megabytes_per_second) {
-            let _ = writeln!(
-                out,
-                "  {name:<14} {} records/s, {speed:.1} MB/s",
-                grouped(rate)
-            );
-        }
+    fn write_latency(&self, out: &mut String) {
         if let (Some(latency), Some(before)) = (&self.latency_us, &self.before_us) {
             let factor = latency.p99 / before.p99.max(1.0);
             let _ = writeln!(out, "    alone before {}", before.line());
@@ -391,6 +380,19 @@ impl SideReport {
         }
         if let Some(slip) = &self.slip_us {
             let _ = writeln!(out, "    sent late by {}", slip.line());
+        }
+    }
+
+    fn write(&self, name: &str, has_latency: bool, out: &mut String) {
+        if let (Some(rate), Some(speed)) = (self.records_per_second, self.megabytes_per_second) {
+            let _ = writeln!(
+                out,
+                "  {name:<14} {} records/s, {speed:.1} MB/s",
+                grouped(rate)
+            );
+        }
+        if has_latency {
+            self.write_latency(out);
         }
         if let Some(silence) = self.silence_ms_max {
             let _ = writeln!(
@@ -439,85 +441,6 @@ impl Percentiles {
             time(self.p99_99),
             time(self.max)
         )
-    }
-}
-
-impl BrokerReport {
-    fn new(
-        outcome: &Outcome,
-        (before, after): (Samples, Samples),
-        seconds: f64,
-        gigabytes: f64,
-    ) -> Self {
-        let cpu = used(before.broker, after.broker, |it| it.cpu_seconds);
-        // The difference is negative if threads exited, since their counts are lost.
-        let switches = used(before.broker, after.broker, |it| it.context_switches as f64)
-            .filter(|it| *it >= 0.0);
-        let written = used(before.disk, after.disk, |it| it.written_bytes as f64);
-        let flushes = used(before.disk, after.disk, |it| it.flushes as f64);
-        let read = used(before.read_bytes, after.read_bytes, |it| *it as f64);
-        let read = read.filter(|it| *it >= 0.0);
-        let produced = outcome.produced.bytes as f64;
-        let consumed = outcome.consumed.bytes as f64;
-        let acknowledgements = outcome.produced.requests as f64;
-        let metrics = before.metrics.as_ref().zip(after.metrics.as_ref());
-        Self {
-            kills: after.kills,
-            cpu_seconds_per_gb: cpu.map(|it| it / gigabytes),
-            cpu_cores: cpu.map(|it| it / seconds),
-            resident_mib: after.broker.map(resident_mib),
-            context_switches_per_second: switches.map(|it| it / seconds),
-            disk_bytes_per_byte: written.filter(|_| produced > 0.0).map(|it| it / produced),
-            read_bytes_per_byte: read.filter(|_| consumed > 0.0).map(|it| it / consumed),
-            flushes_per_second: flushes.map(|it| it / seconds),
-            flushes_per_acknowledgement: flushes
-                .filter(|_| acknowledgements > 0.0)
-                .map(|it| it / acknowledgements),
-            shards: metrics
-                .map(|(before, after)| ShardsReport::between(before, after, acknowledgements)),
-        }
-    }
-
-    fn write(&self, out: &mut String) {
-        if self.kills > 0 {
-            let _ = writeln!(
-                out,
-                "  killed         {} brokers, one at a time",
-                self.kills
-            );
-        }
-        if let (Some(cores), Some(resident)) = (self.cpu_cores, self.resident_mib) {
-            let per_gb = self
-                .cpu_seconds_per_gb
-                .map_or(String::new(), |it| format!("{it:.2}"));
-            let switches = self.context_switches_per_second;
-            let switches =
-                switches.map_or(String::new(), |it| format!(", {it:.0} context switches/s"));
-            let _ = writeln!(
-                out,
-                "  broker         {per_gb} CPU s/GB ({cores:.2} cores), \
-                 {resident:.0} MiB resident{switches}"
-            );
-        }
-        if let Some(flushes) = self.flushes_per_second {
-            // A consume-only run has no per-byte or per-acknowledgement figures.
-            let bytes = self.disk_bytes_per_byte;
-            let bytes = bytes.map_or(String::new(), |it| {
-                format!("{it:.2} bytes written per byte, ")
-            });
-            let each = self.flushes_per_acknowledgement;
-            let each = each.map_or(String::new(), |it| format!(", {it:.2} per acknowledgement"));
-            let _ = writeln!(
-                out,
-                "  its disk       {bytes}{flushes:.0} flushes/s{each} (by all programs)"
-            );
-        }
-        if let Some(read) = self.read_bytes_per_byte {
-            let _ = writeln!(out, "    read         {read:.2} bytes per byte consumed");
-        }
-        if let Some(shards) = &self.shards {
-            shards.write(out);
-        }
     }
 }
 

@@ -185,8 +185,7 @@ impl ResultsArguments {
         self.field.new_directories = true;
         let seconds = self.settings(PICTURED)?.seconds.unwrap_or(SECONDS);
         (self.field.floor_seconds).get_or_insert(seconds.min(FLOOR_SECONDS));
-        let loads = self.warm_up_loads()?;
-        let mut targets = self.field.start_some(&loads, |it| self.takes_part(it))?;
+        let mut targets = self.field.start_some(|it| self.takes_part(it))?;
         // Brokers with default durability come first; `scaling` relies on that.
         targets.sort_by_key(|it| !Participants::Defaults.has(&it.name));
         let mut failures = 0;
@@ -274,16 +273,6 @@ impl ResultsArguments {
         let before =
             fs::read_to_string(readme).map_err(|e| format!("{}: {e}", readme.display()))?;
         write_text(readme, &page::update_readme(&before, &self.out)?)
-    }
-
-    /// Returns a load of small and one of large requests: large ones alone are too few for the JIT.
-    fn warm_up_loads(&self) -> Result<[Settings; 2], String> {
-        let replicas = Settings {
-            replicas: self.settings.replicas,
-            ..Settings::default()
-        };
-        let small = replicas.or(Preset::named("end-to-end")?.settings(self.smoke));
-        Ok([small, self.settings("two-million")?])
     }
 
     fn durations(&self) -> Settings {

@@ -44,10 +44,7 @@ impl ScaleArguments {
             .prepare(Preset::named(BASE_PRESET)?.settings(self.smoke))?;
         let Setup { field, output, .. } = &self.setup;
         let before = field.measure(SECONDS_EACH)?;
-        let mut targets = field.start(&[Settings {
-            partitions: Some(10),
-            ..base.clone()
-        }])?;
+        let mut targets = field.start()?;
         let scaling = ScalingRun {
             steps: &self.steps,
             rivals_up_to: self.rivals_up_to,
@@ -56,6 +53,9 @@ impl ScaleArguments {
         let curves = scaling.run(&mut targets, output)?;
         let machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         output.show(&describe(&curves));
+        output.show(&describe_conditions(
+            targets.iter().flat_map(Target::reports),
+        ));
         let reports = || targets.iter().flat_map(Target::reports);
         let holds = reports().all(Report::is_valid);
         let points = Point::of(&curves);
@@ -146,6 +146,21 @@ pub fn describe(curves: &[Curve]) -> String {
                 out,
                 "  {count:>9} partitions {rate:>12} records/s {share:>6.1} %"
             );
+        }
+    }
+    out
+}
+
+/// Formats the producers that were chosen for each run, and its warnings.
+pub fn describe_conditions<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+    let mut out = String::new();
+    for report in reports {
+        let run = format!("{} on {}", report.name, report.broker_name);
+        if let Some(saturation) = &report.conditions.saturation {
+            let _ = writeln!(out, "{run}: {} producers", saturation.producers);
+        }
+        for warning in report.warnings() {
+            let _ = writeln!(out, "warning: {run}: {warning}");
         }
     }
     out

@@ -22,6 +22,7 @@ impl Setup {
         self.field.default_replicas(&mut self.settings);
         let whole = self.settings.clone().or(preset);
         self.settings.check_flags(&whole)?;
+        self.field.keeps_producers = self.settings.producers.is_some();
         self.field.check()?;
         self.field.create_data_dir()?;
         self.output.check()?;

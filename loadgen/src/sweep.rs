@@ -81,13 +81,10 @@ impl SweepArguments {
         }
         let base = self.setup.prepare(Sweep::defaults()?)?;
         let Setup {
-            field,
-            settings,
-            mut output,
+            field, mut output, ..
         } = self.setup;
         let before = field.measure(SECONDS_EACH)?;
-        // The preset's small batches make enough requests for a JVM to compile their path.
-        let mut targets = field.start(&[settings.or(Preset::named(PRESET)?.settings(false))])?;
+        let mut targets = field.start()?;
         let sweep = Sweep {
             rates: &self.rates,
             repeats: self.repeats.into(),

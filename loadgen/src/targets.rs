@@ -1,6 +1,10 @@
 //! Starts or connects to the brokers of a comparison, and runs loads against them.
 
+mod preparation;
+mod saturation;
+mod segments;
 mod target;
+mod warm_up;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +13,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+pub use saturation::Saturation;
 pub use target::Target;
+pub use warm_up::WarmUp;
 
 use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
 use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg};
@@ -23,6 +29,7 @@ use crate::runs::fresh_topic;
 use crate::security::{Certificates, ClientProperties, CommandConfig};
 use crate::settings::Settings;
 use crate::settle::settle;
+use preparation::PreparationFlags;
 
 /// The default replication factor, if the cluster has enough nodes.
 const REPLICAS: u16 = 3;
@@ -105,9 +112,14 @@ pub struct BrokerArguments {
     /// Thalweg's cache, such as 1GiB; its own default if not given, which a cluster's nodes share
     #[arg(long)]
     cache_bytes: Option<String>,
-    /// Seconds of JIT warm-up load for Kafka, and for other brokers that are already running
-    #[arg(long, default_value_t = 20.0)]
-    kafka_warm_up: f64,
+    /// The most seconds for which Kafka runs each load before it is measured; 0 for none. The
+    /// warm-up ends when the JIT compiler takes under 5 % of Kafka's CPU time, or after 20 s for a
+    /// running broker without `pid=` [default: 300]
+    #[arg(long, value_parser = parse_seconds)]
+    kafka_warm_up: Option<f64>,
+    /// Whether the user has chosen the number of producers, so that no probe may raise it.
+    #[arg(skip)]
+    pub keeps_producers: bool,
     /// Do not measure the device before and after
     #[arg(long)]
     no_limits: bool,
@@ -159,18 +171,13 @@ impl BrokerArguments {
         self.data_dir.as_deref().map_or(Ok(()), create_directory)
     }
 
-    /// Starts the brokers, Thalweg first. Warms up those that need it with each of `loads` for an
-    /// equal time.
-    pub fn start(&self, loads: &[Settings]) -> Result<Vec<Target>, String> {
-        self.start_some(loads, |_| true)
+    /// Starts the brokers, Thalweg first.
+    pub fn start(&self) -> Result<Vec<Target>, String> {
+        self.start_some(|_| true)
     }
 
     /// Does the same as `start`, for the brokers whose names are wanted.
-    pub fn start_some(
-        &self,
-        loads: &[Settings],
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Vec<Target>, String> {
+    pub fn start_some(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Target>, String> {
         self.check()?;
         let mut targets = Vec::new();
         for spec in self.specs()?.into_iter().filter(|it| is_wanted(it.name())) {
@@ -179,17 +186,11 @@ impl BrokerArguments {
                 BrokerSpec::Started(started) => self.started(&started)?,
             });
         }
-        for target in targets.iter_mut().filter(|it| !it.is_warm) {
-            eprintln!("warming {} for {} s", target.name, self.kafka_warm_up);
-            for load in loads {
-                let settings = Settings {
-                    seconds: Some(self.kafka_warm_up / loads.len() as f64),
-                    records: None,
-                    rate: None,
-                    ..load.clone()
-                };
-                target.measure("warm", &settings, &KillPlan::default())?;
-            }
+        for target in &mut targets {
+            target.flags = PreparationFlags {
+                warm_up_seconds_max: self.kafka_warm_up,
+                keeps_producers: self.keeps_producers,
+            };
         }
         Ok(targets)
     }
@@ -311,7 +312,9 @@ impl BrokerArguments {
         Ok(Target {
             client,
             is_measured: data.zip(self.data_dir.as_deref()).is_some_and(is_same),
-            is_warm: running.name == THALWEG,
+            flags: PreparationFlags::default(),
+            preparation: None,
+            is_thalweg: running.name == THALWEG,
             name: running.name,
             rounds: Vec::new(),
             version: None,

@@ -86,7 +86,7 @@ impl VersusArguments {
         let Setup { field, output, .. } = &self.setup;
         let before = field.measure(SECONDS_EACH)?;
         let mut targets = match preset.cores() {
-            [] => field.start(std::slice::from_ref(settings))?,
+            [] => field.start()?,
             cores => field.start_with_cores(cores)?,
         };
         let mut floors = Vec::new();

@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use thalweg_runtime::probe::share_reached;
 
 use super::device::DeviceRate;
 
@@ -21,8 +20,8 @@ pub struct MachineLimits {
     pub loopback_mb_s: f64,
 }
 
-/// A run's results relative to the machine's limits. A run that exceeds a measured rate raises that
-/// limit, so throughput ratios are at most 1.
+/// A run's results relative to the machine's limits. A share is above 1 if the run was faster
+/// than the short probe that measured the limit.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct LimitRatios {
     pub marks: MachineLimits,
@@ -85,20 +84,13 @@ impl LimitRatios {
         consumed_mb_s: Option<f64>,
         latencies_us: Option<(f64, f64)>,
     ) -> Self {
-        let known = |part: Option<f64>, whole: f64| part.filter(|_| whole > 0.0);
-        let share = |part, whole| known(part, whole).map(|part| share_reached(part, whole));
-        let times = |part, whole| known(part, whole).map(|part| part / whole);
-        let limit = |part, whole| known(part, whole).unwrap_or_default().max(whole);
+        let share = |part: Option<f64>, whole: f64| Some(part.filter(|_| whole > 0.0)? / whole);
         Self {
-            marks: MachineLimits {
-                flushed_mb_s: limit(produced_mb_s, marks.flushed_mb_s),
-                loopback_mb_s: limit(consumed_mb_s, marks.loopback_mb_s),
-                ..marks
-            },
+            marks,
             produced_of_flushed: share(produced_mb_s, marks.flushed_mb_s),
             consumed_of_loopback: share(consumed_mb_s, marks.loopback_mb_s),
-            p50_of_flush: times(latencies_us.map(|it| it.0), marks.flush_p50_us),
-            p99_of_flush: times(latencies_us.map(|it| it.1), marks.flush_p99_us),
+            p50_of_flush: share(latencies_us.map(|it| it.0), marks.flush_p50_us),
+            p99_of_flush: share(latencies_us.map(|it| it.1), marks.flush_p99_us),
         }
     }
 
@@ -155,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_faster_than_the_measured_limit_is_capped_at_100_percent() {
+    fn a_run_faster_than_the_measured_limit_has_over_100_percent() {
         let marks = MachineLimits {
             flushed_mb_s: 1_000.0,
             ..MachineLimits::default()
@@ -165,7 +157,7 @@ mod tests {
 
         let mut text = String::new();
         shares.write(&mut text);
-        let all = "100.0 % of the device's flushed rate, 1330 MB/s";
+        let all = "133.0 % of the device's flushed rate, 1000 MB/s";
         assert!(text.contains(all), "{text}");
     }
 

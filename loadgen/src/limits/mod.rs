@@ -10,6 +10,7 @@ mod device;
 mod floor;
 mod host;
 mod machine_limits;
+mod slow_floors;
 
 use std::fmt::Write;
 use std::net::SocketAddr;

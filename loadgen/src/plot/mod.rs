@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use thalweg_load::Outcome;
 
 use crate::presets::Preset;
-use crate::report::{Report, grouped, with_shared_cores};
+use crate::report::{Overload, Report, grouped, with_shared_cores};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
 pub use over_time::OverTime;
@@ -152,7 +152,13 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
         .iter()
         .zip(outcomes)
         .filter(|(report, _)| is_drawn(&report.broker_name, reports))
-        .map(|(report, outcome)| (report.broker_name.clone(), percentiles(outcome)))
+        .map(|(report, outcome)| {
+            let broker = &report.broker_name;
+            match overload_of(broker, reports) {
+                Some(overload) => (format!("{broker} ({overload})"), Vec::new()),
+                None => (broker.clone(), percentiles(outcome)),
+            }
+        })
         .collect();
     let values = || lines.iter().flat_map(|line| &line.1);
     let nines = values().map(|it| it.0).fold(1.0, f64::max).ceil();
@@ -183,6 +189,11 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
 fn is_drawn(broker: &str, reports: &[Report]) -> bool {
     let mut runs = reports.iter().filter(|it| it.broker_name == broker);
     runs.all(Report::is_valid)
+}
+
+/// Returns the overload of `broker`, which a chart of latency names in its legend without a line.
+fn overload_of(broker: &str, reports: &[Report]) -> Option<Overload> {
+    Overload::among(reports.iter().filter(|it| it.broker_name == broker))
 }
 
 /// Returns (nines, microseconds) points: one nine is 90 %, two are 99 %.
@@ -340,5 +351,25 @@ mod tests {
     fn an_axis_ends_at_a_round_number() {
         assert_eq!(round_up(1_234.0), 2_000.0);
         assert_eq!(round_up(999.0), 1_000.0);
+    }
+
+    #[test]
+    fn an_overloaded_broker_has_a_legend_entry_and_no_percentiles() {
+        let mut outcome = Outcome::default();
+        (1..100).for_each(|it| outcome.produced.latencies.saturating_record(it * 1_000));
+        let reports = [("a", 1.0), ("b", 0.4)].map(|(broker, kept)| {
+            let mut report = Report {
+                broker_name: broker.into(),
+                rate_kept: Some(kept),
+                ..Report::default()
+            };
+            report.ledger.holds = true;
+            report
+        });
+
+        let series = latency_chart("", &reports, &[&outcome; 2]).series;
+
+        assert_eq!(series[1].name.as_deref(), Some("b (overloaded, kept 40 %)"));
+        assert!(series[1].points.is_empty() && !series[0].points.is_empty());
     }
 }

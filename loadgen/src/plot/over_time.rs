@@ -4,10 +4,9 @@ use std::path::Path;
 
 use super::chart::{Axis, Chart, Series};
 use super::sweep::{LATENCY_TICKS_MAX, scale, ticks};
-use super::{Formats, is_drawn, round_up, write};
+use super::{Formats, is_drawn, overload_of, round_up, write};
 use crate::broker_spec::{RELAXED, THALWEG};
 use crate::report::{Report, grouped};
-use crate::sweep::RATE_KEPT_MIN;
 
 /// The most seconds that are drawn one by one. A longer run has one point per interval.
 const POINTS_MAX: usize = 600;
@@ -39,7 +38,11 @@ impl OverTime<'_> {
         let start = |run: &Report| run.round.saturating_sub(1) as f64 * round_seconds;
         let seconds = runs.iter().map(|it| start(it)).fold(0.0, f64::max) + round_seconds;
         let is_long = runs.iter().any(|it| it.timeline.p99_us.len() > POINTS_MAX);
-        let lines: Vec<_> = runs.iter().map(|it| points(it, is_long)).collect();
+        let line = |run: &&Report| match overload_of(&run.broker_name, self.reports) {
+            Some(_) => Vec::new(),
+            None => points(run, is_long),
+        };
+        let lines: Vec<_> = runs.iter().map(line).collect();
         let latencies = scale(lines.iter().flatten().map(|it| it.1).chain(self.floor_us));
         let (mut series, mut brokers) = (Vec::new(), Vec::new());
         for (run, line) in runs.iter().zip(&lines) {
@@ -89,14 +92,9 @@ impl OverTime<'_> {
             ("kafka-flushed", Some(version)) => format!("Kafka {version}, flushed"),
             (other, _) => other.to_owned(),
         };
-        // The latency of a saturated broker only measures the length of the run.
-        let runs = self.reports.iter();
-        let runs = runs.filter(|it| it.broker_name == run.broker_name);
-        let is_saturated = runs
-            .filter_map(|it| it.rate_kept)
-            .any(|it| it < RATE_KEPT_MIN);
-        let note = if is_saturated { " (saturated)" } else { "" };
-        (name + note, index % FLOOR_COLOUR)
+        let overload = overload_of(&run.broker_name, self.reports);
+        let note = overload.map_or(String::new(), |it| format!(" ({it})"));
+        (name + &note, index % FLOOR_COLOUR)
     }
 }
 
@@ -165,15 +163,16 @@ mod tests {
     }
 
     #[test]
-    fn a_saturated_broker_is_marked_and_one_with_a_failed_run_is_left_out() {
+    fn an_overloaded_broker_has_no_line_and_one_with_a_failed_run_is_left_out() {
         let mut runs = [run("kafka", 1), run(RELAXED, 1), run(RELAXED, 2)];
         runs[0].rate_kept = Some(0.5);
         runs[2].ledger.holds = false;
 
         let series = chart(&runs).unwrap().series;
 
-        let name = "Kafka 4.4.0, not flushed (saturated)";
+        let name = "Kafka 4.4.0, not flushed (overloaded, kept 50 %)";
         assert_eq!((series.len(), series[0].name.as_deref()), (2, Some(name)));
+        assert_eq!(series[0].points, []);
         assert!(chart(&runs[1..]).is_none());
     }
 }

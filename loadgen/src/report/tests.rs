@@ -3,7 +3,7 @@ use std::time::Duration;
 use serde_json::Value;
 use thalweg_load::Outcome;
 
-use super::Report;
+use super::{Report, warnings_of};
 use crate::observer::Samples;
 use crate::process::DiskSample;
 
@@ -136,4 +136,39 @@ fn disk_usage_is_reported_per_byte_per_second_and_per_acknowledgement() {
     assert_eq!(report.broker.disk_bytes_per_byte, Some(1.5));
     assert_eq!(report.broker.flushes_per_second, Some(200.0));
     assert_eq!(report.broker.flushes_per_acknowledgement, Some(2.0));
+}
+
+#[test]
+fn a_run_that_missed_its_rate_has_latencies_only_in_its_json() {
+    for (kept, is_overloaded) in [(0.95, false), (0.949, true)] {
+        let mut outcome = outcome(0);
+        outcome.rate_kept = Some(kept);
+
+        let report = Report::new("a run", "a broker", &outcome, sampled());
+
+        let table = report.table();
+        assert_eq!(table.contains("overloaded, kept 94 %"), is_overloaded);
+        assert_eq!(table.contains("p99"), !is_overloaded, "{table}");
+        assert_eq!(report.latency().is_none(), is_overloaded);
+        let json = serde_json::to_value(&report).unwrap();
+        assert!(json["produced"]["latency_us"]["p99"].is_number());
+    }
+}
+
+#[test]
+fn steal_time_marks_its_round_and_small_segments_are_named_once() {
+    let reports = [(1, 0.01), (2, 0.07)].map(|(round, steal)| {
+        let mut report = Report::new("bulk", "kafka", &outcome(0), sampled());
+        report.round = round;
+        report.conditions.steal_share = Some(steal);
+        report.conditions.reduced_segment_bytes = Some(8 << 20);
+        report
+    });
+
+    let expected = [
+        "bulk on kafka: segments had 8 MiB, because the disk is too small for Kafka's default",
+        "bulk on kafka, round 2: 7 % of CPU time was steal time",
+    ];
+    assert_eq!(warnings_of(&reports), expected);
+    assert!(reports[1].table().contains("steal time"));
 }

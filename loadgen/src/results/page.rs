@@ -142,8 +142,9 @@ pub fn draw_picture(directory: &Path, out: &Path) -> Result<(), String> {
     let Some(session) = session(directory, PICTURED)? else {
         return Ok(());
     };
-    let floor = session
-        .baseline()
+    let comparison = Comparison::new(session.brokers(), session.baseline());
+    let floor = comparison
+        .machine()
         .floor(FloorKind::Overwritten, |it| it.p99);
     let (about, machine) = (Preset::named(PICTURED)?.about, &session.machine);
     let chart = OverTime {
@@ -306,10 +307,10 @@ impl PresetResults {
             let _ = write!(out, ", here with {}", ByteCount(bytes));
         }
         out.push_str("\n\n");
-        for server in self.session.baseline().bare_servers {
+        for server in &self.comparison.machine().bare_servers {
             let _ = writeln!(out, "In the same minutes, {server}.\n");
         }
-        for floor in self.session.baseline().floors {
+        for floor in &self.comparison.machine().floors {
             let _ = writeln!(out, "In the same minutes, {floor}.\n");
         }
         for kind in ["latency", "throughput", "over-time"] {
@@ -319,6 +320,9 @@ impl PresetResults {
         if let Some(note) = &self.note {
             let _ = writeln!(out, "{}\n", note.trim_end());
         }
+        for warning in self.comparison.warnings() {
+            let _ = writeln!(out, "Warning: {warning}.\n");
+        }
         self.write_failures(out);
     }
 
@@ -327,7 +331,12 @@ impl PresetResults {
         if ![JAVA_PRESET, DRIFT].contains(&self.preset.name) {
             return;
         }
-        for report in self.session.reports.iter().filter(|it| it.is_valid()) {
+        for report in self
+            .session
+            .reports
+            .iter()
+            .filter(|it| it.latency().is_some())
+        {
             let _ = writeln!(out, "```\n{}, round {}", report.broker_name, report.round);
             report.write_intervals(out);
             out.push_str("```\n\n");
@@ -335,13 +344,6 @@ impl PresetResults {
     }
 
     fn write_failures(&self, out: &mut String) {
-        for report in self.session.reports.iter().filter(|it| it.disk_was_busy) {
-            let (broker, round) = (&report.broker_name, report.round);
-            let _ = writeln!(
-                out,
-                "The disk was not idle for {broker} in round {round}.\n"
-            );
-        }
         for failure in &self.session.troubles {
             let _ = writeln!(out, "A run failed: {failure}\n");
         }
@@ -373,11 +375,13 @@ impl PresetResults {
     fn write_rows(&self, out: &mut String) {
         for (at, figure) in self.figures().iter().enumerate() {
             let name = if at == 0 { self.preset.name } else { "" };
-            let values = |broker| self.comparison.values(broker, *figure);
-            if at > 0 && COLUMNS.iter().all(|it| values(it).is_none()) {
+            let value = |broker| match self.comparison.overload(broker, *figure) {
+                Some(overload) => overload.to_string(),
+                None => cell(self.comparison.values(broker, *figure)),
+            };
+            if at > 0 && COLUMNS.iter().all(|it| value(it) == "-") {
                 continue;
             }
-            let value = |broker| cell(values(broker));
             let ratio = |pair| match self.comparison.ratio(pair, *figure) {
                 Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.min, it.max),
                 None => "-".to_string(),
@@ -396,7 +400,7 @@ impl PresetResults {
                 ratio([relaxed, kafka])
             );
         }
-        let baseline = self.session.baseline();
+        let baseline = self.comparison.machine();
         if !baseline.floors.is_empty() {
             let [flushed, relaxed] = [FloorKind::Overwritten, FloorKind::PageCache]
                 .map(|kind| cell(baseline.floor(kind, |it| it.p99)));

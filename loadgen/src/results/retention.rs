@@ -1,7 +1,7 @@
 //! Chooses the retention of a published round, so that the broker deletes while it is measured.
 //!
 //! Retention is by size. By time it would go on deleting after the round, and leave nothing to read
-//! back.
+//! back. Kafka keeps its default segments, so it deletes only once a partition has filled one.
 
 use std::net::Ipv4Addr;
 
@@ -13,10 +13,7 @@ use crate::settings::Settings;
 /// overtakes them.
 const KEPT_SECONDS: u64 = 5;
 const KEPT_SECONDS_WITH_CONSUMERS: u64 = 10;
-/// Kafka's minimum `segment.bytes`.
-const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// Kafka's default `segment.bytes`.
-const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+const RETENTION_BYTES_MIN: u64 = 1 << 20;
 /// With more partitions, one retention pass of a Thalweg with default settings outlasts a round.
 const PARTITIONS_MAX: u64 = 500;
 
@@ -38,13 +35,9 @@ pub fn with_retention(mut settings: Settings) -> Settings {
         (None, _, 1_024..) => 256 << 20,
         (None, _, _) => 32 << 20,
     };
-    let each = (kept / plan.all_partitions()).max(SEGMENT_BYTES_MIN);
-    // Kafka deletes only whole segments, and not the active one.
-    let segment = each.min(SEGMENT_BYTES_MAX).max(2 * plan.batch_bytes.0);
-    settings.configs.get_or_insert_default().extend([
-        format!("retention.bytes={each}"),
-        format!("segment.bytes={segment}"),
-    ]);
+    let each = (kept / plan.all_partitions()).max(RETENTION_BYTES_MIN);
+    let configs = settings.configs.get_or_insert_default();
+    configs.push(format!("retention.bytes={each}"));
     settings
 }
 
@@ -67,8 +60,7 @@ mod tests {
 
         let configs = with_retention(settings).configs.unwrap();
 
-        let retention = ["retention.bytes=100000000", "segment.bytes=100000000"];
-        assert_eq!(configs, ["flush.ms=9", retention[0], retention[1]]);
+        assert_eq!(configs, ["flush.ms=9", "retention.bytes=100000000"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::output::Output;
 use crate::plot::{Formats, draw_scaling};
 use crate::report::Report;
 use crate::runs::{self, origin};
-use crate::scale::{BASE_PRESET, Point, ScalingRun, describe};
+use crate::scale::{BASE_PRESET, Point, ScalingRun, describe, describe_conditions};
 use crate::targets::Target;
 
 impl ResultsArguments {
@@ -47,6 +47,7 @@ impl ResultsArguments {
         };
         self.write_figures(SCALING, &session)?;
         let mut text = format!("{}\n{}", origin(), describe(&curves));
+        text.push_str(&describe_conditions(&reports));
         let mut failed = 0;
         for report in reports.iter().filter(|it| !it.is_valid()) {
             failed += 1;

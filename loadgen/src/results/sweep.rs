@@ -4,7 +4,7 @@ use super::retention::with_retention;
 use super::{ResultsArguments, SWEEP, write_text};
 use crate::output::Output;
 use crate::plot::{Formats, draw_sweep};
-use crate::report::Report;
+use crate::report::{Report, warnings_of};
 use crate::runs::origin;
 use crate::settings::Settings;
 use crate::sweep::{Sweep, describe};
@@ -31,7 +31,10 @@ impl ResultsArguments {
         let rounds = targets.iter_mut().flat_map(|it| it.rounds.drain(..));
         let reports: Vec<Report> = rounds.flatten().map(|it| it.0).collect();
         self.write_reports(SWEEP, &base, targets, &reports)?;
-        let text = format!("{}\n{caption}\n{}", origin(), describe(&curves));
+        let mut text = format!("{}\n{caption}\n{}", origin(), describe(&curves));
+        for warning in warnings_of(&reports) {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
         write_text(&self.out.join(format!("{SWEEP}.txt")), &text)?;
         // The chart's name gets `-sweep` added.
         draw_sweep(&self.out.join("latency"), Formats::Svg, &curves, caption)?;

@@ -26,6 +26,12 @@ impl ResultsArguments {
             .iter_mut()
             .filter(|it| Participants::Defaults.has(&it.name))
             .collect();
+        for target in &mut selected {
+            if let Some(warm_up) = target.warm_up_with_tools(&tools, self.smoke) {
+                let note = warm_up.warning().unwrap_or(format!("warm after {warm_up}"));
+                let _ = writeln!(text, "{}: {note}", target.name);
+            }
+        }
         let mut reports = Vec::new();
         run_rounds(self.repeats, &mut selected, |round, target| {
             let name = format!("round {round} of {}: {}", self.repeats, target.name);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use thalweg_load::Outcome;
 
+use super::preparation::{Preparation, PreparationFlags};
 use crate::brokers::Nodes;
 use crate::comparison::BrokerRuns;
 use crate::java::{self, JAVA_PRESET};
@@ -31,7 +32,11 @@ pub struct Target {
     pub(super) local: LocalBroker,
     /// Whether the measured machine limits apply to this broker.
     pub(super) is_measured: bool,
-    pub(super) is_warm: bool,
+    /// Thalweg has no JIT compiler to warm up, and no segments per partition.
+    pub(super) is_thalweg: bool,
+    pub(super) flags: PreparationFlags,
+    /// The preparation for the latest load, which its later rounds reuse.
+    pub(super) preparation: Option<Preparation>,
     /// The broker processes, which stop when dropped. `None` for an external broker.
     pub(super) started: Option<Nodes>,
     pub(super) kills: KillPlan,
@@ -45,7 +50,7 @@ impl Target {
     pub(super) fn new(
         name: &str,
         data: PathBuf,
-        is_warm: bool,
+        is_thalweg: bool,
         nodes: Nodes,
         client: ClientProperties,
         kills: KillPlan,
@@ -62,7 +67,9 @@ impl Target {
                 metrics: nodes.metrics().map(MetricsUrl::at),
             },
             is_measured: true,
-            is_warm,
+            is_thalweg,
+            flags: PreparationFlags::default(),
+            preparation: None,
             started: Some(nodes),
             kills,
             next_victim: 0,
@@ -70,12 +77,15 @@ impl Target {
         }
     }
 
-    /// Runs `settings` and records the result as the next round.
+    /// Runs `settings` and records the result as the next round. Before the first round of a load,
+    /// warms the broker up and finds the producers that saturate it.
     pub fn run(&mut self, name: &str, settings: &Settings) -> Result<&Report, String> {
         let kills = self.kills;
-        let ran = self.measure(name, settings, &kills);
+        let preparation = self.prepare_for(name, settings);
+        let ran = self.measure(name, &preparation.settings, &kills);
         let (run, error) = match ran {
-            Ok((report, outcome)) => {
+            Ok((mut report, outcome)) => {
+                preparation.record(&mut report.conditions);
                 let round = self.rounds.len() + 1;
                 (Some((Report { round, ..report }, outcome)), None)
             }
@@ -125,7 +135,7 @@ impl Target {
     }
 
     /// Waits until the broker's disk, if it is known, is idle. Returns false on a timeout.
-    fn settle(&self, deleted_bytes: u64) -> bool {
+    pub(super) fn settle(&self, deleted_bytes: u64) -> bool {
         let data = self.local.data.as_deref();
         data.is_none_or(|it| settle(it, deleted_bytes))
     }
@@ -175,7 +185,7 @@ impl Target {
         measured.map_err(|error| format!("{}: {error}", self.name))
     }
 
-    fn apply_load(
+    pub(super) fn apply_load(
         &mut self,
         name: &str,
         settings: &Settings,

@@ -6,9 +6,8 @@ use std::path::Path;
 
 use super::{PICTURE, PICTURED, SWEEP, Session, session};
 use crate::broker_spec::{RELAXED, THALWEG};
-use crate::comparison::{Comparison, Figure, P99, PRODUCED, RATE_KEPT, RECORDS};
+use crate::comparison::{Comparison, Figure, P99, PRODUCED, RECORDS};
 use crate::report::with_shared_cores;
-use crate::sweep::RATE_KEPT_MIN;
 
 /// The start of the table's first line. The table ends before the first line that is no row.
 const HEAD: &str = "| | Thalweg |";
@@ -141,10 +140,8 @@ impl Row {
 
     /// Formats a broker's median, or a dash if the broker did not take part.
     fn cell(&self, comparison: &Comparison, broker: &str) -> String {
-        // Beyond saturation, latency only measures the length of the run.
-        let kept = comparison.values(broker, RATE_KEPT);
-        if self.unit == Unit::Microseconds && kept.is_some_and(|it| it.median < RATE_KEPT_MIN) {
-            return "saturated".to_owned();
+        if let Some(overload) = comparison.overload(broker, self.figure) {
+            return overload.to_string();
         }
         let values = comparison.values(broker, self.figure);
         values.map_or("-".to_owned(), |it| self.unit.format(it.median))

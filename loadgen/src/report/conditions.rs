@@ -1,0 +1,106 @@
+//! The conditions of a run that decide whether it is comparable, and the warnings about them.
+
+use std::fmt::Write;
+
+use serde::{Deserialize, Serialize};
+use thalweg_base::ByteCount;
+
+use super::Report;
+use crate::observer::Samples;
+use crate::targets::{Saturation, WarmUp};
+
+/// The share of steal time from which a run is marked. It is enough to determine a p99.
+const STEAL_SHARE_MARKED: f64 = 0.02;
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Conditions {
+    /// The share of this machine's CPU time that the hypervisor withheld in the measured phase.
+    pub steal_share: Option<f64>,
+    /// The JIT compiler's share of a local JVM broker's CPU time in the measured phase.
+    pub compiler_share: Option<f64>,
+    /// The broker's warm-up before the first round of this load.
+    pub warm_up: Option<WarmUp>,
+    /// The search for the number of producers, if a comparison chose it.
+    pub saturation: Option<Saturation>,
+    /// The `segment.bytes` that was set because the disk is too small for Kafka's default.
+    pub reduced_segment_bytes: Option<u64>,
+}
+
+impl Conditions {
+    pub(super) fn between(before: &Samples, after: &Samples) -> Self {
+        let steal = before.steal.zip(after.steal);
+        let jvm = before.jvm.as_ref().zip(after.jvm.as_ref());
+        Self {
+            steal_share: steal.and_then(|(before, after)| after.share_since(before)),
+            compiler_share: jvm.and_then(|(before, after)| after.compiler_share_since(before)),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn write(&self, out: &mut String) {
+        if let Some(warm_up) = &self.warm_up {
+            let _ = writeln!(out, "  warm-up        {warm_up}");
+        }
+        if let Some(percent) = self.compiler_share.map(|it| 100.0 * it) {
+            let _ = writeln!(out, "  JIT compiler   {percent:.1} % of the broker's CPU");
+        }
+        if let Some(saturation) = &self.saturation {
+            let _ = writeln!(out, "  producers      {saturation}");
+        }
+    }
+
+    /// Returns the warnings that hold for all rounds of a load.
+    fn load_warnings(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        all.extend(self.warm_up.as_ref().and_then(WarmUp::warning));
+        all.extend(self.saturation.as_ref().and_then(Saturation::warning));
+        if let Some(bytes) = self.reduced_segment_bytes.map(ByteCount) {
+            all.push(format!(
+                "segments had {bytes}, because the disk is too small for Kafka's default"
+            ));
+        }
+        all
+    }
+}
+
+impl Report {
+    /// Returns every reason to distrust the figures of this run.
+    pub fn warnings(&self) -> Vec<String> {
+        [self.conditions.load_warnings(), self.round_warnings()].concat()
+    }
+
+    fn round_warnings(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        all.extend(self.overload().map(|it| it.to_string()));
+        let steal = self.conditions.steal_share;
+        if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {
+            all.push(format!("{:.0} % of CPU time was steal time", 100.0 * share));
+        }
+        if self.disk_was_busy {
+            all.push("the disk was not idle when this run began".to_owned());
+        }
+        all
+    }
+}
+
+/// Returns the warnings of all runs, each once, with its load and broker.
+pub fn warnings_of<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Vec<String> {
+    let mut all = Vec::new();
+    for report in reports {
+        let load = format!("{} on {}", report.name, report.broker_name);
+        for warning in report.conditions.load_warnings() {
+            let warning = format!("{load}: {warning}");
+            if !all.contains(&warning) {
+                all.push(warning);
+            }
+        }
+        let run = match report.round {
+            0 => load,
+            round => format!("{load}, round {round}"),
+        };
+        for warning in report.round_warnings() {
+            all.push(format!("{run}: {warning}"));
+        }
+    }
+    all
+}

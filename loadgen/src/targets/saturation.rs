@@ -1,0 +1,148 @@
+//! Finds the number of producers that saturates a broker.
+//!
+//! Kafka serves one request of a connection at a time, so a closed loop with few producers measures
+//! the connection and not the broker.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::report::grouped;
+use crate::settings::{Kind, Settings};
+
+/// The factor by which a rate must exceed the best one so far to count as higher.
+const RISE_MIN: f64 = 1.05;
+/// The doublings without a higher rate that end the search. One short probe may be an outlier.
+const FLAT_PROBES: u32 = 2;
+const PRODUCERS_MAX: u32 = 128;
+/// The presets that are defined by their number of producers.
+const FIXED_PRESETS: [&str; 3] = ["two-million-3", "small-batches", "cores"];
+
+/// The result of the search.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Saturation {
+    /// The number of producers of the measured runs.
+    pub producers: u32,
+    /// Whether more producers were tried and did not raise the rate.
+    is_reached: bool,
+    probes: Vec<Probe>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Probe {
+    producers: u32,
+    records_per_second: f64,
+}
+
+impl Saturation {
+    /// Returns true if the load's result is the highest rate of its producers, and not a latency or
+    /// the effect of a number of connections.
+    pub fn applies_to(name: &str, settings: &Settings) -> bool {
+        let produces = matches!(settings.workload, None | Some(Kind::Produce | Kind::Both));
+        let is_closed_loop = settings.rate.is_none() && settings.load.is_none();
+        let is_fixed = settings.in_flight == Some(1) || FIXED_PRESETS.contains(&name);
+        produces && is_closed_loop && !is_fixed
+    }
+
+    /// Doubles the producers from `first` until the rate stops rising. `rate_of` runs a probe, and
+    /// returns `None` if it failed.
+    pub fn search(first: u32, mut rate_of: impl FnMut(u32) -> Option<f64>) -> Self {
+        let mut found = Self {
+            producers: first,
+            is_reached: false,
+            probes: Vec::new(),
+        };
+        let mut best = 0.0;
+        let mut flat_probes = 0;
+        let mut producers = first;
+        while flat_probes < FLAT_PROBES && producers <= PRODUCERS_MAX {
+            let Some(rate) = rate_of(producers) else {
+                found.is_reached = false;
+                break;
+            };
+            found.is_reached = rate <= best * RISE_MIN;
+            flat_probes = if found.is_reached { flat_probes + 1 } else { 0 };
+            if rate > best {
+                best = rate;
+                found.producers = producers;
+            }
+            found.probes.push(Probe {
+                producers,
+                records_per_second: rate,
+            });
+            producers *= 2;
+        }
+        found
+    }
+
+    /// Returns a warning unless the broker is known to be saturated.
+    pub fn warning(&self) -> Option<String> {
+        (!self.is_reached).then(|| {
+            format!(
+                "may not be saturated by {} producers: a probe failed, or the rate still rose",
+                self.producers
+            )
+        })
+    }
+}
+
+impl fmt::Display for Saturation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.producers)?;
+        let mut separator = "; records/s in probes:";
+        for probe in &self.probes {
+            let rate = grouped(probe.records_per_second);
+            write!(f, "{separator} {rate} with {}", probe.producers)?;
+            separator = ",";
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::presets::Preset;
+
+    /// Searches a broker that has `rates` with 1, 2, 4 and so on producers, and fails with more.
+    fn search(rates: &[f64]) -> Saturation {
+        Saturation::search(1, |it| rates.get(it.ilog2() as usize).copied())
+    }
+
+    #[test]
+    fn producers_double_until_the_rate_stops_rising_and_the_best_count_is_kept() {
+        let found = search(&[100.0, 190.0, 195.0, 180.0, 900.0]);
+
+        let text = "4; records/s in probes: 100 with 1, 190 with 2, 195 with 4, 180 with 8";
+        assert_eq!(found.to_string(), text);
+        assert_eq!(found.warning(), None);
+    }
+
+    #[test]
+    fn one_slow_probe_does_not_end_the_search() {
+        assert_eq!(search(&[100.0, 90.0, 300.0, 290.0, 280.0]).producers, 4);
+    }
+
+    #[test]
+    fn a_search_that_fails_or_reaches_its_limit_has_a_warning() {
+        let unlimited = Saturation::search(1, |it| Some(it.into()));
+
+        for (found, producers) in [(unlimited, 128), (search(&[1.0, 2.0]), 2), (search(&[]), 1)] {
+            assert_eq!(found.producers, producers);
+            assert!(found.warning().is_some(), "{found}");
+        }
+    }
+
+    #[test]
+    fn presets_about_latency_connections_or_consumers_keep_their_producers() {
+        let applies = |it| Saturation::applies_to(it, &Preset::named(it).unwrap().settings(false));
+
+        for name in ["two-million", "batch-1k", "partitions-100", "both"] {
+            assert!(applies(name), "{name}");
+        }
+        let kept = ["unbatched", "end-to-end", "open-50k", "soak", "fetch-3"];
+        for name in kept.into_iter().chain(FIXED_PRESETS) {
+            assert!(!applies(name), "{name}");
+        }
+    }
+}
