@@ -3,7 +3,8 @@
 mod shapes;
 
 use shapes::{
-    connections, fetch, open_loop, over_partitions, shrink, steady, two_million, unbatched,
+    connections, fetch, open_loop, over_partitions, pipeline, shrink, steady, two_million,
+    unbatched,
 };
 use thalweg_load::Keys;
 
@@ -67,9 +68,36 @@ impl Preset {
 
 pub const PRESETS: &[Preset] = &[
     Preset {
+        name: "pipeline",
+        scenario: 16,
+        about: "4 keyed producers, 64 partitions, 1 ms of linger, a tailing group: 50,000/s",
+        full: Full::Run(|| pipeline(50_000)),
+    },
+    Preset {
+        name: "pipeline-5k",
+        scenario: 16,
+        about: "pipeline at 5,000 records/s",
+        full: Full::Run(|| pipeline(5_000)),
+    },
+    Preset {
+        name: "pipeline-200k",
+        scenario: 16,
+        about: "pipeline at 200,000 records/s",
+        full: Full::Run(|| pipeline(200_000)),
+    },
+    Preset {
+        name: "pipeline-java",
+        scenario: 16,
+        about: "pipeline with Apache's Java clients",
+        full: Full::Run(|| Settings {
+            warm_up: Some(5.0),
+            ..pipeline(50_000)
+        }),
+    },
+    Preset {
         name: "two-million",
         scenario: 1,
-        about: "one producer, 6 partitions, 100-byte records, 64 KiB batches",
+        about: "6 partitions, 100-byte records, 64 KiB batches",
         full: Full::Run(two_million),
     },
     Preset {
@@ -84,7 +112,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "batch-16k",
         scenario: 1,
-        about: "one producer, one 16 KiB batch to a request",
+        about: "one 16 KiB batch to a request",
         full: Full::Run(|| Settings {
             batch_bytes: Some(16 << 10),
             request_batches: Some(1),
@@ -95,7 +123,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "batch-1k",
         scenario: 1,
-        about: "one producer, one 1 KiB batch to a request",
+        about: "one 1 KiB batch to a request",
         full: Full::Run(|| Settings {
             batch_bytes: Some(1 << 10),
             request_batches: Some(1),
@@ -176,6 +204,7 @@ pub const PRESETS: &[Preset] = &[
             batch_bytes: Some(128 << 10),
             request_batches: Some(1),
             acks: Some(-1),
+            idempotent: Some(true),
             // The client's JVM is new in every run, and compiles for this long on two cores.
             warm_up: Some(15.0),
             ..steady(50_000)
@@ -359,10 +388,7 @@ pub const PRESETS: &[Preset] = &[
         about: "half load with retention deleting, ten minutes; `--seconds` for hours",
         full: Full::Run(|| Settings {
             workload: Some(Kind::Both),
-            configs: Some(vec![
-                "retention.bytes=268435456".to_string(),
-                "segment.bytes=67108864".to_string(),
-            ]),
+            configs: Some(vec!["retention.bytes=268435456".to_string()]),
             load: Some(0.5),
             seconds: Some(600.0),
             ..two_million()
@@ -376,10 +402,7 @@ pub const PRESETS: &[Preset] = &[
             workload: Some(Kind::Both),
             groups: Some(1),
             consumers: Some(1),
-            configs: Some(vec![
-                "retention.bytes=402653184".to_string(),
-                "segment.bytes=134217728".to_string(),
-            ]),
+            configs: Some(vec!["retention.bytes=402653184".to_string()]),
             seconds: Some(1_800.0),
             ..steady(2_000_000)
         }),

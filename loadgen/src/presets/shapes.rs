@@ -1,7 +1,9 @@
 //! Settings shared by the presets, and their reduction for smoke tests.
 
+use thalweg_load::Keys;
+
 use crate::settings::{Kind, Settings};
-use crate::values::Lengths;
+use crate::values::{KeyChoice, Lengths};
 
 /// Reduces settings to a size for tests that still exercises every phase of a run.
 pub fn shrink(full: Settings) -> Settings {
@@ -20,6 +22,27 @@ pub fn shrink(full: Settings) -> Settings {
         topics: full.topics.map(|it| it.min(40)),
         idle: full.idle.map(|it| it.min(100)),
         ..full
+    }
+}
+
+/// Returns a metrics pipeline. Its clients have the defaults of Kafka 4, except for the linger.
+pub fn pipeline(rate: u64) -> Settings {
+    Settings {
+        workload: Some(Kind::Both),
+        partitions: Some(64),
+        record_bytes: Some(Lengths::from(100)),
+        keys: Some(KeyChoice(Keys::Uniform(100_000))),
+        batch_bytes: Some(16 << 10),
+        linger_ms: Some(1.0),
+        producers: Some(4),
+        acks: Some(-1),
+        idempotent: Some(true),
+        groups: Some(1),
+        consumers: Some(1),
+        rate: Some(rate),
+        warm_up: Some(2.0),
+        seconds: Some(30.0),
+        ..Settings::default()
     }
 }
 
