@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -21,6 +22,13 @@ use crate::versus::VersusArguments;
 
 /// The version, with the git commit if it is known.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
+
+/// Flags of `kafka-producer-perf-test.sh`, and ours of the same meaning.
+const PERF_TEST_FLAGS: [(&str, &str); 3] = [
+    ("--throughput", "--rate"),
+    ("--record-size", "--record-bytes"),
+    ("--num-records", "--records"),
+];
 
 /// Benchmarks any Kafka-protocol broker and verifies every record.
 #[derive(Parser)]
@@ -44,7 +52,7 @@ enum Command {
     Presets,
     /// Runs and verifies every preset at its small size
     Smoke(SmokeArguments),
-    /// Runs one preset against several brokers in alternation, starting them if needed
+    /// Runs a preset or a workload file against several brokers in turn, starting them if needed
     Versus(Box<VersusArguments>),
     /// Runs the same load over more and more partitions, with all brokers on one chart
     Scale(Box<ScaleArguments>),
@@ -73,6 +81,11 @@ enum Command {
 }
 
 impl Arguments {
+    /// Parses the command line, or exits with its error.
+    pub fn from_command_line() -> Self {
+        Self::try_parse().unwrap_or_else(|error| with_equivalent_flag(error).exit())
+    }
+
     pub fn run(self) -> Result<(), Failure> {
         let done = match self.command {
             Command::Produce(run) => return run.run(Some(Kind::Produce)),
@@ -99,6 +112,18 @@ impl Arguments {
         };
         done.map_err(Failure::from)
     }
+}
+
+/// Replaces clap's tip, which goes by spelling, if the unknown flag has an equivalent here.
+fn with_equivalent_flag(mut error: clap::Error) -> clap::Error {
+    let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    let mut flags = PERF_TEST_FLAGS.into_iter();
+    if let Some((_, ours)) = flags.find(|it| Some(it.0) == unknown.as_deref()) {
+        error.insert(ContextKind::SuggestedArg, ContextValue::String(ours.into()));
+        // The usage line repeats the flag of clap's own tip.
+        error.remove(ContextKind::Usage);
+    }
+    error
 }
 
 fn print_completions(shell: Shell) -> Result<(), String> {

@@ -219,4 +219,27 @@ mod tests {
         let unreachable = format!("web at {address}: cannot be reached: ");
         assert!(gone.starts_with(&unreachable), "{gone}");
     }
+
+    #[test]
+    fn a_broker_that_takes_the_connection_and_is_silent_is_not_chosen() {
+        use std::io::Read;
+
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let brokers = listeners.each_ref().map(|it| it.local_addr().unwrap());
+        let brokers = brokers.map(|it| Address::parse(&it.to_string()).unwrap());
+        let [_frozen, good] = listeners;
+        std::thread::spawn(move || {
+            let (mut stream, _) = good.accept().unwrap();
+            // An empty ApiVersions v3 response, with the correlation id of the request.
+            let mut request = [0; 12];
+            stream.read_exact(&mut request).unwrap();
+            let mut response = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+            response[4..8].copy_from_slice(&request[8..]);
+            stream.write_all(&response).unwrap();
+            stream.read_to_end(&mut Vec::new())
+        });
+
+        let found = first_responsive(&brokers, &Connector::plaintext());
+        assert_eq!(found.as_ref(), Ok(&brokers[1]));
+    }
 }

@@ -41,10 +41,8 @@ mod versus;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 fn main() -> ExitCode {
-    match command::Arguments::parse().run() {
+    match command::Arguments::from_command_line().run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("loadgen: {}", failure.message);

@@ -1,31 +1,22 @@
 //! A run's settings. Flags override a workload file, which overrides a preset.
 
-use std::net::SocketAddr;
+mod configs;
+mod plan;
+#[cfg(test)]
+mod tests;
+
 use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
-use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use thalweg_base::ByteCount;
-use thalweg_client::Connector;
-use thalweg_load::admin::Admin;
-use thalweg_load::{Keys, Length, Plan, WindowScope, Workload};
+use thalweg_client::admin::durability::Durability;
+use thalweg_load::{WindowScope, Workload};
 
 use crate::numbers::{
     acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,
     parse_seconds, rate_in_toml, seconds_in_toml,
 };
-use crate::runs::fresh_topic;
 use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml, parse_bytes};
-
-/// Maximum duration of the probe that finds the peak rate.
-const PROBE_SECONDS: f64 = 5.0;
-/// Time after which slow topic creation is reported. A healthy cluster is faster.
-const NOTICE_AFTER: Duration = Duration::from_secs(5);
-/// The topic config that says how many replicas must have a record before it is acknowledged.
-const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// The kind of workload.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
@@ -65,9 +56,19 @@ pub struct Settings {
     /// and are idempotent, and from 3 on min.insync.replicas is 2, unless set otherwise
     #[arg(long, visible_alias = "replication-factor")]
     pub replicas: Option<u16>,
-    /// Topic configs, such as retention.bytes=1000000
-    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    /// Topic configs as for `thalweg topic create`, such as retention.bytes=1GiB; separated by
+    /// commas, or repeated
+    #[arg(long, visible_alias = "config", value_name = "KEY=VALUE", value_parser = configs::parse)]
+    #[serde(
+        deserialize_with = "configs::in_toml",
+        serialize_with = "configs::to_json"
+    )]
     pub configs: Option<Vec<String>>,
+    /// Sets the topics' flush.messages and flush.ms, on every broker of a comparison
+    #[arg(long, value_enum)]
+    #[serde(deserialize_with = "configs::durability_in_toml")]
+    #[serde(serialize_with = "configs::durability_to_json")]
+    pub durability: Option<Durability>,
     /// Bytes of a record's value, at least 20: fixed `100`, uniform `100..1k`, weighted
     /// `100:9,1k:1`
     #[arg(long)]
@@ -181,12 +182,14 @@ impl Settings {
     /// Fills unset values from `other`. A value set here also suppresses a conflicting one in
     /// `other`, such as `records` and `seconds`.
     pub fn or(self, other: Self) -> Self {
+        let acks = self.acks.or(other.acks_with(self.replicas));
         Self {
             workload: self.workload.or(other.workload),
             topics: self.topics.or(other.topics),
             partitions: self.partitions.or(other.partitions),
             replicas: self.replicas.or(other.replicas),
             configs: self.configs.or(other.configs),
+            durability: self.durability.or(other.durability),
             record_bytes: self.record_bytes.or(other.record_bytes),
             keys: self.keys.or(other.keys),
             compression: self.compression.or(other.compression),
@@ -212,7 +215,7 @@ impl Settings {
             is_preset_in_flight: self
                 .in_flight
                 .map_or(other.is_preset_in_flight, |_| self.is_preset_in_flight),
-            acks: self.acks.or(other.acks.filter(|_| self.replicas.is_none())),
+            acks,
             is_preset_acks: self
                 .acks
                 .map_or(other.is_preset_acks, |_| self.is_preset_acks),
@@ -232,9 +235,17 @@ impl Settings {
         }
     }
 
+    /// Returns the `acks` that hold with `replicas`. A preset chooses acks=1 for one replica only.
+    fn acks_with(&self, replicas: Option<u16>) -> Option<i16> {
+        let is_replicated = replicas.is_some_and(|it| it > 1);
+        let is_for_one_replica = self.is_preset_acks && self.acks == Some(1);
+        self.acks.filter(|_| !(is_replicated && is_for_one_replica))
+    }
+
     /// Rejects flags that would have no effect. `merged` includes the preset and the workload file,
     /// whose unused settings are allowed.
     pub fn check_flags(&self, merged: &Self) -> Result<(), String> {
+        merged.check_configs()?;
         let is_open = merged.rate.is_some() || merged.load.is_some();
         // Backlog consumers and the probe for `--load` do use the in-flight limit.
         let has_window = merged.rate.is_none() || merged.backlog.is_some();
@@ -268,300 +279,5 @@ impl Settings {
     pub fn from_file(file: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(file).map_err(|e| format!("{}: {e}", file.display()))?;
         toml::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))
-    }
-
-    /// Defaults the replication factor to that of `topic`, or else to the cluster's default.
-    pub fn on_cluster(
-        self,
-        address: SocketAddr,
-        connector: &Connector,
-        topic: &str,
-    ) -> Result<Self, String> {
-        if self.replicas.is_some() {
-            return Ok(self);
-        }
-        let plan = self.plan(address, topic);
-        // Reject an invalid plan before contacting the broker.
-        let connected = plan
-            .check()
-            .and_then(|()| Admin::connect_as(address, connector));
-        let probe = fresh_topic("replicas");
-        let query = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
-        let replicas = connected.and_then(query);
-        Ok(self.with_replicas(replicas.map_err(|error| error.to_string())?))
-    }
-
-    fn with_replicas(self, replicas: u16) -> Self {
-        Self {
-            replicas: Some(replicas),
-            acks: self.acks.filter(|_| replicas == 1 || !self.is_preset_acks),
-            ..self
-        }
-    }
-
-    /// Converts `--load` into a rate. `rate_of` runs a probe and returns its records per second.
-    pub fn resolve_load(
-        mut self,
-        rate_of: impl FnOnce(&Self) -> Result<f64, String>,
-    ) -> Result<Self, String> {
-        let Some(share) = self.load.filter(|_| self.rate.is_none()) else {
-            return Ok(self);
-        };
-        let seconds = self.seconds.unwrap_or(PROBE_SECONDS).min(PROBE_SECONDS);
-        let full = rate_of(&Self {
-            load: None,
-            records: None,
-            seconds: Some(seconds),
-            ..self.clone()
-        })?;
-        self.rate = Some((full * share).max(1.0) as u64);
-        Ok(self)
-    }
-
-    /// Returns the number of groups and the fraction of the data that the last one reads.
-    fn groups(&self, base: &Plan) -> (u32, f64) {
-        let groups = f64::from(self.groups.unwrap_or(base.groups));
-        let fan_out = self.fan_out.unwrap_or(groups).max(f64::MIN_POSITIVE);
-        (fan_out.ceil() as u32, fan_out + 1.0 - fan_out.ceil())
-    }
-
-    /// Returns the topic configs, with `min.insync.replicas=2` by default from three replicas on.
-    fn topic_configs(&self, replicas: u16) -> Vec<(String, String)> {
-        let pair = |it: &String| {
-            let (key, value) = it.split_once('=').unwrap_or((it, ""));
-            (key.to_string(), value.to_string())
-        };
-        let mut configs: Vec<_> = self.configs.iter().flatten().map(pair).collect();
-        if replicas > 2 && !configs.iter().any(|it| it.0 == MIN_IN_SYNC) {
-            configs.push((MIN_IN_SYNC.to_string(), "2".to_string()));
-        }
-        configs
-    }
-
-    /// Builds the plan for one broker, with the engine's defaults for unset values.
-    pub fn plan(&self, address: SocketAddr, topic: &str) -> Plan {
-        let base = Plan::new(address, topic);
-        let bytes = |value: Option<u64>, base: ByteCount| value.map_or(base, ByteCount);
-        let partitions = self.partitions.unwrap_or(base.partitions);
-        let workload = self.workload.unwrap_or(Kind::Produce).workload();
-        let reads = matches!(workload, Workload::Consume | Workload::Both);
-        let seconds = Duration::from_secs_f64(self.seconds.unwrap_or(10.0));
-        let topics = self.topics.unwrap_or(base.topics);
-        let keys = self.keys.map_or(base.keys, |it| it.0);
-        // Keyed and fixed-rate loads send one batch per request; several would take longer to fill.
-        let request_batches = match keys {
-            Keys::None if self.rate.is_none() => {
-                base.request_batches.min(partitions.saturating_mul(topics))
-            }
-            Keys::None | Keys::Uniform(_) | Keys::Zipf(_) => 1,
-        };
-        let replicas = self.replicas.unwrap_or(base.replicas);
-        let acks = if replicas > 1 { -1 } else { base.acks };
-        let record_bytes = self.record_bytes.clone();
-        let (groups, last_group_share) = self.groups(&base);
-        Plan {
-            topics,
-            partitions,
-            replicas,
-            configs: self.topic_configs(replicas),
-            workload,
-            record_bytes: record_bytes.map_or(base.record_bytes, |it| it.0),
-            keys,
-            compression: self
-                .compression
-                .map_or(base.compression, Compression::codec),
-            linger: self
-                .linger_ms
-                .map_or(base.linger, |it| Duration::from_secs_f64(it / 1e3)),
-            batch_bytes: bytes(self.batch_bytes, base.batch_bytes),
-            request_batches: self.request_batches.unwrap_or(request_batches),
-            producers: self.producers.unwrap_or(base.producers),
-            consumers: self.consumers.unwrap_or(u32::from(reads)),
-            groups,
-            last_group_share,
-            joins: reads && self.groups.is_some() && self.assign != Some(true),
-            rejoin_every: self.rejoin_every.map(Duration::from_secs_f64),
-            backlog: bytes(self.backlog, base.backlog),
-            lead: self.lead.map_or(base.lead, Duration::from_secs_f64),
-            idle: self.idle.unwrap_or(base.idle),
-            in_flight: self.in_flight.unwrap_or(base.in_flight),
-            acks: self.acks.unwrap_or(acks),
-            idempotent: self.idempotent.unwrap_or(replicas > 1),
-            rate: self.rate,
-            warm_up: self.warm_up.map_or(base.warm_up, Duration::from_secs_f64),
-            length: self.records.map_or(Length::Time(seconds), Length::Records),
-            fill: bytes(self.fill, base.fill),
-            fetch_bytes: bytes(self.fetch_bytes, base.fetch_bytes),
-            fetch_partition_bytes: bytes(self.fetch_partition_bytes, base.fetch_partition_bytes),
-            seed: self.seed.unwrap_or(base.seed),
-            ..base
-        }
-    }
-}
-
-/// Runs `create`, and prints a notice if it is slow.
-fn with_notice<T>(create: impl FnOnce() -> T) -> T {
-    let (running, ended) = mpsc::channel::<()>();
-    thread::spawn(move || {
-        if ended.recv_timeout(NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
-            eprintln!(
-                "loadgen: the cluster does not create a topic: it may lack a majority of its \
-                 nodes; retrying for 60 s"
-            );
-        }
-    });
-    let result = create();
-    drop(running);
-    result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_workload_file_accepts_flag_names_and_rejects_unknown_keys() {
-        let settings: Settings =
-            toml::from_str("workload = \"both\"\nbatch-bytes = \"64k\"").unwrap();
-
-        assert_eq!(
-            (settings.workload, settings.batch_bytes),
-            (Some(Kind::Both), Some(65_536))
-        );
-        assert!(toml::from_str::<Settings>("partition = 3").is_err());
-    }
-
-    #[test]
-    fn replicated_topics_are_written_with_acks_all_unless_a_flag_says_otherwise() {
-        let plan = |acks| {
-            let flags = Settings {
-                replicas: Some(3),
-                acks,
-                ..Settings::default()
-            };
-            let preset = crate::presets::Preset::named("two-million").unwrap();
-            let merged = flags.or(preset.settings(false));
-            merged.plan(([127, 0, 0, 1], 9092).into(), "t")
-        };
-
-        let summary = |it: &Plan| (it.replicas, it.acks, it.idempotent);
-        assert_eq!(summary(&plan(None)), (3, -1, true));
-        assert_eq!(summary(&plan(Some(1))), (3, 1, true));
-        let min_isr = ("min.insync.replicas".to_string(), "2".to_string());
-        assert!(plan(None).configs.contains(&min_isr));
-    }
-
-    #[test]
-    fn the_clusters_factor_replaces_a_presets_acks_but_not_those_of_a_flag_or_file() {
-        let acks = |file: &str, replicas| {
-            let preset = crate::presets::Preset::named("two-million").unwrap();
-            let file: Settings = toml::from_str(file).unwrap();
-            let merged = Settings::default().or(file).or(preset.settings(false));
-            let merged = merged.with_replicas(replicas);
-            merged.plan(([127, 0, 0, 1], 9092).into(), "t").acks
-        };
-
-        assert_eq!((acks("", 1), acks("", 3)), (1, -1));
-        assert_eq!((acks("acks = 'all'", 1), acks("acks = 1", 3)), (-1, 1));
-    }
-
-    #[test]
-    fn the_records_flag_overrides_a_presets_seconds() {
-        let flag = Settings {
-            records: Some(5),
-            ..Settings::default()
-        };
-        let preset = Settings {
-            seconds: Some(10.0),
-            ..Settings::default()
-        };
-
-        let plan = flag.or(preset).plan(([127, 0, 0, 1], 9092).into(), "t");
-
-        assert_eq!(plan.length, Length::Records(5));
-    }
-
-    #[test]
-    fn a_flag_overrides_a_conflicting_preset_setting() {
-        let preset = |name| crate::presets::Preset::named(name).unwrap().settings(false);
-        let load = Settings {
-            load: Some(0.5),
-            ..Settings::default()
-        };
-        let groups = Settings {
-            groups: Some(2),
-            ..Settings::default()
-        };
-
-        let load = load.or(preset("open-50k"));
-        let groups = groups.or(preset("linkedin-peak"));
-
-        assert_eq!((load.load, load.rate), (Some(0.5), None));
-        assert_eq!((groups.groups, groups.fan_out), (Some(2), None));
-    }
-
-    #[test]
-    fn an_ineffective_setting_is_rejected_in_a_flag_but_not_in_a_preset() {
-        let preset = |name| crate::presets::Preset::named(name).unwrap().settings(false);
-        let linger = Settings {
-            linger_ms: Some(2.0),
-            ..Settings::default()
-        };
-        let in_flight = Settings {
-            in_flight: Some(2),
-            ..Settings::default()
-        };
-
-        for (flags, name, why) in [
-            (&linger, "two-million", "--linger-ms is for a run with"),
-            (&linger, "open-50k", ""),
-            (&linger, "soak", ""),
-            (&in_flight, "open-50k", "--in-flight is for a run without"),
-            (&in_flight, "two-million", ""),
-            (&in_flight, "soak", ""),
-            (&in_flight, "backlog", ""),
-            // The preset's own unused settings are allowed.
-            (&Settings::default(), "open-50k", ""),
-        ] {
-            let merged = flags.clone().or(preset(name));
-
-            let error = flags.check_flags(&merged).err().unwrap_or_default();
-
-            assert!(error.starts_with(why), "{name}: {error}");
-            assert_eq!(error.is_empty(), why.is_empty(), "{name}: {error}");
-        }
-    }
-
-    #[test]
-    fn a_fractional_fan_out_makes_the_last_group_read_a_part() {
-        let check = |fan_out: Option<f64>, groups: Option<u32>, expected: (u32, f64)| {
-            let settings = Settings {
-                workload: Some(Kind::Both),
-                fan_out,
-                groups,
-                ..Settings::default()
-            };
-            let plan = settings.plan(([127, 0, 0, 1], 9092).into(), "t");
-            assert_eq!((plan.groups, plan.last_group_share), expected);
-            assert_eq!(plan.joins, groups.is_some());
-        };
-
-        check(Some(3.5), None, (4, 0.5));
-        check(Some(2.0), None, (2, 1.0));
-        check(None, Some(3), (3, 1.0));
-        check(None, None, (1, 1.0));
-    }
-
-    #[test]
-    fn the_workload_files_that_are_shipped_can_be_run() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("workloads");
-        let files = std::fs::read_dir(folder).unwrap();
-        for file in files {
-            let settings = Settings::from_file(&file.unwrap().path()).unwrap();
-
-            let plan = settings.plan(([127, 0, 0, 1], 9092).into(), "t");
-
-            assert!(plan.check().is_ok(), "{plan:?}");
-        }
     }
 }

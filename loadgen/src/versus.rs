@@ -27,10 +27,10 @@ pub const SECONDS_EACH: f64 = 0.3;
 #[derive(Args)]
 pub struct VersusArguments {
     /// A scenario by name; `loadgen presets` lists them
-    #[arg(long)]
-    preset: String,
+    #[arg(long, required_unless_present = "file")]
+    preset: Option<String>,
     /// The preset's small size
-    #[arg(long)]
+    #[arg(long, requires = "preset")]
     smoke: bool,
     /// How often each broker runs
     #[arg(long, default_value_t = 3)]
@@ -40,7 +40,7 @@ pub struct VersusArguments {
     summary: Option<PathBuf>,
     /// Write tables and charts into this directory and regenerate its page, as `loadgen results`
     /// does; runs then default to a minute
-    #[arg(long, conflicts_with_all = ["summary", "format", "json", "hgrm", "plot"])]
+    #[arg(long, conflicts_with_all = ["file", "summary", "format", "json", "hgrm", "plot"])]
     out: Option<PathBuf>,
     /// Also regenerate the first table of this file from all results in the directory
     #[arg(long, value_name = "FILE", requires = "out")]
@@ -51,8 +51,9 @@ pub struct VersusArguments {
 
 impl VersusArguments {
     pub fn run(mut self) -> Result<(), String> {
-        let preset = Preset::named(&self.preset)?;
-        let settings = self.setup.prepare(preset.settings(self.smoke))?;
+        let preset = self.preset.as_deref().map(Preset::named).transpose()?;
+        let base = preset.map(|it| it.settings(self.smoke));
+        let settings = self.setup.prepare(base.unwrap_or_default())?;
         check_writable("--summary", self.summary.as_deref())?;
         match self.out.take() {
             Some(out) => self.results(out).run(),
@@ -64,7 +65,7 @@ impl VersusArguments {
     fn results(self, out: PathBuf) -> ResultsArguments {
         ResultsArguments {
             out,
-            presets: vec![self.preset],
+            presets: Vec::from_iter(self.preset),
             page_only: false,
             readme: self.readme,
             repeats: self.repeats,
@@ -82,10 +83,12 @@ impl VersusArguments {
         }
     }
 
-    fn compare(self, preset: &Preset, settings: &Settings) -> Result<(), String> {
+    fn compare(self, preset: Option<&Preset>, settings: &Settings) -> Result<(), String> {
         let Setup { field, output, .. } = &self.setup;
+        let file_name = self.setup.workload_name().unwrap_or_default();
+        let name = preset.map_or(file_name.as_str(), |it| it.name);
         let before = field.measure(SECONDS_EACH)?;
-        let mut targets = match preset.cores() {
+        let mut targets = match preset.map(Preset::cores).unwrap_or_default() {
             [] => field.start()?,
             cores => field.start_with_cores(cores)?,
         };
@@ -93,11 +96,11 @@ impl VersusArguments {
         for round in 1..=self.repeats {
             for target in &mut targets {
                 eprintln!("round {round} of {}: {}", self.repeats, target.name);
-                output.show(&target.run(preset.name, settings)?.table());
+                output.show(&target.run(name, settings)?.table());
             }
             floors.extend(field.floors(&targets)?);
         }
-        let bare_servers = field.bare_servers(preset.name, settings)?;
+        let bare_servers = field.bare_servers(name, settings)?;
         let mut machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         machine.bare_servers = bare_servers;
         machine.floors = floors;
@@ -105,7 +108,8 @@ impl VersusArguments {
         let summary = Comparison::new(brokers, machine.clone()).summary();
         output.show(&summary);
         if let Some(file) = &self.summary {
-            let about = format!("{} ({})\n{}", preset.name, preset.about, origin());
+            let about = preset.map_or("a workload file", |it| it.about);
+            let about = format!("{name} ({about})\n{}", origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;
         }
         finish(&targets, settings, &machine, &[], output)

@@ -184,3 +184,34 @@ fn the_page_of_results_has_no_column_for_others_and_only_presets_of_its_own() {
     assert!(stderr.contains("the page has no partitions-1"), "{stderr}");
     assert!(stderr.contains(", cores, partitions-scaling"), "{stderr}");
 }
+
+#[test]
+fn the_flags_of_kafkas_tool_get_their_equivalents_as_tips() {
+    for (theirs, ours, wrong) in [
+        ("--throughput", "'--rate'", "--output"),
+        ("--record-size=100", "'--record-bytes'", "--records"),
+    ] {
+        let stderr = run_failing(&Scratch::new("tips"), &[], &["run", theirs]);
+
+        assert!(stderr.contains(ours) && !stderr.contains(wrong), "{stderr}");
+    }
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused_before_the_run() {
+    let (_listener, broker) = silent_broker();
+    for (line, why) in [
+        ("run --configs retention.ms", "not of the form KEY=VALUE"),
+        ("run --configs cleanup.policy=compact,delete", "add --keys"),
+        (
+            "run --durability relaxed --config flush.messages=1",
+            "conflicts with flush.messages=1",
+        ),
+    ] {
+        let arguments = Vec::from_iter(line.split(' ').chain(["--broker", &broker]));
+
+        let stderr = run_failing(&Scratch::new("settings"), &[], &arguments);
+
+        assert!(stderr.contains(why), "{line}: {stderr}");
+    }
+}

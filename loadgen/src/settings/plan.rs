@@ -1,0 +1,153 @@
+//! Completes the settings for one broker, and converts them to the engine's plan.
+
+use std::net::SocketAddr;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use thalweg_base::ByteCount;
+use thalweg_client::Connector;
+use thalweg_load::admin::Admin;
+use thalweg_load::{Keys, Length, Plan, Workload};
+
+use super::{Kind, Settings};
+use crate::runs::fresh_topic;
+use crate::values::Compression;
+
+/// Maximum duration of the probe that finds the peak rate.
+const PROBE_SECONDS: f64 = 5.0;
+/// Time after which slow topic creation is reported. A healthy cluster is faster.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
+
+impl Settings {
+    /// Defaults the replication factor to that of `topic`, or else to the cluster's default.
+    pub fn on_cluster(
+        self,
+        address: SocketAddr,
+        connector: &Connector,
+        topic: &str,
+    ) -> Result<Self, String> {
+        if self.replicas.is_some() {
+            return Ok(self);
+        }
+        let plan = self.plan(address, topic);
+        // Reject an invalid plan before contacting the broker.
+        let connected = plan
+            .check()
+            .and_then(|()| Admin::connect_as(address, connector));
+        let probe = fresh_topic("replicas");
+        let query = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
+        let replicas = connected.and_then(query);
+        Ok(self.with_replicas(replicas.map_err(|error| error.to_string())?))
+    }
+
+    pub(super) fn with_replicas(self, replicas: u16) -> Self {
+        Self {
+            replicas: Some(replicas),
+            acks: self.acks_with(Some(replicas)),
+            ..self
+        }
+    }
+
+    /// Converts `--load` into a rate. `rate_of` runs a probe and returns its records per second.
+    pub fn resolve_load(
+        mut self,
+        rate_of: impl FnOnce(&Self) -> Result<f64, String>,
+    ) -> Result<Self, String> {
+        let Some(share) = self.load.filter(|_| self.rate.is_none()) else {
+            return Ok(self);
+        };
+        let seconds = self.seconds.unwrap_or(PROBE_SECONDS).min(PROBE_SECONDS);
+        let full = rate_of(&Self {
+            load: None,
+            records: None,
+            seconds: Some(seconds),
+            ..self.clone()
+        })?;
+        self.rate = Some((full * share).max(1.0) as u64);
+        Ok(self)
+    }
+
+    /// Returns the number of groups and the fraction of the data that the last one reads.
+    fn groups(&self, base: &Plan) -> (u32, f64) {
+        let groups = f64::from(self.groups.unwrap_or(base.groups));
+        let fan_out = self.fan_out.unwrap_or(groups).max(f64::MIN_POSITIVE);
+        (fan_out.ceil() as u32, fan_out + 1.0 - fan_out.ceil())
+    }
+
+    /// Builds the plan for one broker, with the engine's defaults for unset values.
+    pub fn plan(&self, address: SocketAddr, topic: &str) -> Plan {
+        let base = Plan::new(address, topic);
+        let bytes = |value: Option<u64>, base: ByteCount| value.map_or(base, ByteCount);
+        let partitions = self.partitions.unwrap_or(base.partitions);
+        let workload = self.workload.unwrap_or(Kind::Produce).workload();
+        let reads = matches!(workload, Workload::Consume | Workload::Both);
+        let seconds = Duration::from_secs_f64(self.seconds.unwrap_or(10.0));
+        let topics = self.topics.unwrap_or(base.topics);
+        let keys = self.keys.map_or(base.keys, |it| it.0);
+        // Keyed and fixed-rate loads send one batch per request; several would take longer to fill.
+        let request_batches = match keys {
+            Keys::None if self.rate.is_none() => {
+                base.request_batches.min(partitions.saturating_mul(topics))
+            }
+            Keys::None | Keys::Uniform(_) | Keys::Zipf(_) => 1,
+        };
+        let replicas = self.replicas.unwrap_or(base.replicas);
+        let acks = if replicas > 1 { -1 } else { base.acks };
+        let record_bytes = self.record_bytes.clone();
+        let (groups, last_group_share) = self.groups(&base);
+        Plan {
+            topics,
+            partitions,
+            replicas,
+            configs: self.topic_configs(replicas),
+            workload,
+            record_bytes: record_bytes.map_or(base.record_bytes, |it| it.0),
+            keys,
+            compression: self
+                .compression
+                .map_or(base.compression, Compression::codec),
+            linger: self
+                .linger_ms
+                .map_or(base.linger, |it| Duration::from_secs_f64(it / 1e3)),
+            batch_bytes: bytes(self.batch_bytes, base.batch_bytes),
+            request_batches: self.request_batches.unwrap_or(request_batches),
+            producers: self.producers.unwrap_or(base.producers),
+            consumers: self.consumers.unwrap_or(u32::from(reads)),
+            groups,
+            last_group_share,
+            joins: reads && self.groups.is_some() && self.assign != Some(true),
+            rejoin_every: self.rejoin_every.map(Duration::from_secs_f64),
+            backlog: bytes(self.backlog, base.backlog),
+            lead: self.lead.map_or(base.lead, Duration::from_secs_f64),
+            idle: self.idle.unwrap_or(base.idle),
+            in_flight: self.in_flight.unwrap_or(base.in_flight),
+            acks: self.acks.unwrap_or(acks),
+            idempotent: self.idempotent.unwrap_or(replicas > 1),
+            rate: self.rate,
+            warm_up: self.warm_up.map_or(base.warm_up, Duration::from_secs_f64),
+            length: self.records.map_or(Length::Time(seconds), Length::Records),
+            fill: bytes(self.fill, base.fill),
+            fetch_bytes: bytes(self.fetch_bytes, base.fetch_bytes),
+            fetch_partition_bytes: bytes(self.fetch_partition_bytes, base.fetch_partition_bytes),
+            seed: self.seed.unwrap_or(base.seed),
+            ..base
+        }
+    }
+}
+
+/// Runs `create`, and prints a notice if it is slow.
+fn with_notice<T>(create: impl FnOnce() -> T) -> T {
+    let (running, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        if ended.recv_timeout(NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
+            eprintln!(
+                "loadgen: the cluster does not create a topic: it may lack a majority of its \
+                 nodes; retrying for 60 s"
+            );
+        }
+    });
+    let result = create();
+    drop(running);
+    result
+}
