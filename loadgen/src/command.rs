@@ -21,7 +21,7 @@ use crate::sweep::SweepArguments;
 use crate::versus::VersusArguments;
 
 /// The version, with the git commit if it is known.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
 
 /// Flags of `kafka-producer-perf-test.sh`, and ours of the same meaning.
 const PERF_TEST_FLAGS: [(&str, &str); 3] = [
@@ -46,7 +46,7 @@ enum Command {
     Consume(RunArguments),
     /// Measures end-to-end latency, one record at a time
     E2e(RunArguments),
-    /// Runs a preset or a workload file
+    /// Runs a preset or a workload file, or searches for the highest rate that keeps a p99
     Run(RunArguments),
     /// Lists the presets
     Presets,

@@ -49,6 +49,14 @@ pub fn parse_milliseconds(text: &str) -> Result<f64, String> {
     ms.ok_or_else(|| "expected milliseconds, such as 5 or 0.5".into())
 }
 
+/// Parses a positive latency into microseconds. The unit is required, because other flags read a
+/// bare number as seconds, and a latency is mostly meant in milliseconds.
+pub fn parse_latency_us(text: &str) -> Result<f64, String> {
+    let us = with_unit(text, &[("us", 1.0), ("ms", 1e3), ("s", 1e6)]);
+    let us = us.filter(|it| *it > 0.0 && text.ends_with('s'));
+    us.ok_or_else(|| "expected a latency with a unit, such as 500us, 20ms or 1s".into())
+}
+
 /// Parses a percentage from 0 to 100, with or without `%`.
 pub fn parse_percent(text: &str) -> Result<f64, String> {
     let percent = with_unit(text, &[("%", 1.0)]).filter(|it| *it <= 100.0);
@@ -138,6 +146,16 @@ mod tests {
         }
         for wrong in ["", "-1", "nan", "1e300", "soon"] {
             assert!(parse_seconds(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_latency_needs_a_unit() {
+        for (text, us) in [("500us", 500.0), ("2.5ms", 2_500.0), ("1s", 1e6)] {
+            assert_eq!(parse_latency_us(text), Ok(us), "{text}");
+        }
+        for wrong in ["20", "0ms", "-1ms", "ms", "5ns"] {
+            assert!(parse_latency_us(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -24,6 +24,9 @@ pub struct Output {
     /// Write the report as JSON
     #[arg(long)]
     pub json: Option<PathBuf>,
+    /// Write a self-contained HTML report with charts, settings and warnings
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
     /// Write the latencies as HdrHistogram percentiles; with several runs, one file per broker and
     /// round
     #[arg(long)]
@@ -65,6 +68,7 @@ impl Output {
     pub fn check(&self) -> Result<(), String> {
         let chart = self.plot.as_ref().map(|it| with_suffix(it, "-latency.svg"));
         check_writable("--json", self.json.as_deref())?;
+        check_writable("--html", self.html.as_deref())?;
         check_writable("--hgrm", self.hgrm.as_deref())?;
         check_writable("--plot", chart.as_deref())
     }

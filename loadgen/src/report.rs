@@ -234,6 +234,17 @@ impl Report {
         side?.latency_us.as_ref()
     }
 
+    /// Says from when until when `latency` is measured.
+    pub fn latency_meaning(&self) -> &'static str {
+        if self.produced.is_none() {
+            "from a Fetch request to its response"
+        } else if self.consumed.is_some() && !self.is_chase {
+            "from producer to consumer"
+        } else {
+            "until the acknowledgement"
+        }
+    }
+
     pub fn table(&self) -> String {
         let mut out = String::new();
         self.write_title(&mut out);

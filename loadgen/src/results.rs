@@ -176,6 +176,7 @@ impl ResultsArguments {
         // Determine the commit before any output makes the tree dirty.
         eprint!("{}", origin());
         self.check()?;
+        self.settings.check_durability()?;
         create_directory(&self.out)?;
         check_writable("--out", Some(&self.out.join("README.md")))?;
         if let Some(readme) = &self.readme {

@@ -13,10 +13,11 @@ use thalweg_client::Connector;
 use thalweg_load::{Outcome, Plan, WindowScope, run_as};
 
 pub use affinity::pin;
-pub use files::{Session, write};
+pub use files::{Session, Subject, write, write_with};
 pub use provenance::{machine_and_date, origin};
 
 use crate::address::Address;
+use crate::comparison::{BrokerRuns, Comparison};
 use crate::external::first_responsive;
 use crate::failure::Failure;
 use crate::limits::{Baseline, MachineLimits, Measured};
@@ -25,7 +26,8 @@ use crate::numbers::parse_percent;
 use crate::observer::{LocalBroker, RunObserver};
 use crate::output::Output;
 use crate::presets::{PRESETS, Preset};
-use crate::report::Report;
+use crate::report::{Report, warnings_of};
+use crate::search::{Search, SearchArguments};
 use crate::security::CommandConfig;
 use crate::settings::{Kind, Settings};
 
@@ -92,6 +94,8 @@ pub struct RunArguments {
     #[arg(long, value_name = "PERCENT", default_value_t = 5.0, value_parser = parse_percent)]
     pub rate_tolerance: f64,
     #[command(flatten)]
+    pub search: SearchArguments,
+    #[command(flatten)]
     pub output: Output,
 }
 
@@ -105,15 +109,14 @@ impl RunArguments {
     pub fn run(self, workload: Option<Kind>) -> Result<(), Failure> {
         let (name, settings) = self.settings(workload)?;
         self.output.check()?;
-        let local = LocalBroker {
-            pids: self.broker_pid.clone(),
-            data: self.broker_data.clone(),
-            metrics: self.broker_metrics.clone(),
-        };
+        let local = self.local_broker();
         // Scrape once before the run, so that a wrong URL fails early.
         local.metrics.as_ref().map(MetricsUrl::read).transpose()?;
         let connector = &self.security.read()?.connector;
         let address = first_responsive(&self.broker, connector)?.socket;
+        if let Some(search) = self.search.search(&settings, address)? {
+            return self.run_search(search, settings, address, connector);
+        }
         let before = self.machine()?;
         // Pin before the probe, so that it measures the maximum rate on the same cores.
         let pinned = pin(settings.pin.as_deref())?;
@@ -129,15 +132,10 @@ impl RunArguments {
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
         self.announce_defaults(&settings);
-        let broker = self.broker_name.clone();
-        let broker = broker.unwrap_or_else(|| address.to_string());
+        let broker = self.name_of(address);
         let (mut report, outcome) = measure(&name, &broker, &plan, connector, local)?;
         drop(pinned);
-        let machine = match before {
-            // A limits file gives the same values again.
-            Some(before) => Some(Baseline::of(before, self.machine()?.unwrap_or_default())),
-            None => None,
-        };
+        let machine = self.machine_after(before)?;
         if let Some(machine) = &machine {
             report = report.with_limits(machine.marks);
         }
@@ -151,10 +149,74 @@ impl RunArguments {
             points: &[],
             failures: &[],
         };
-        write(&self.output, &session)?;
+        let runs = BrokerRuns {
+            name: broker,
+            rounds: vec![Some(report.clone())],
+        };
+        let comparison = Comparison::new(vec![runs], Baseline::default());
+        write_with(&self.output, &session, Subject::Rounds(&comparison))?;
         // The figures of a preset's small size mean nothing, and neither does its rate.
         let tolerance = (!self.smoke).then_some(self.rate_tolerance);
         report.check(&plan, tolerance)
+    }
+
+    /// Runs each step of a search on a new topic.
+    fn run_search(
+        &self,
+        search: Search,
+        settings: Settings,
+        address: SocketAddr,
+        connector: &Connector,
+    ) -> Result<(), Failure> {
+        let before = self.machine()?;
+        let pinned = pin(settings.pin.as_deref())?;
+        let settings = settings.on_cluster(address, connector, &fresh_topic("search"))?;
+        let broker = self.name_of(address);
+        let mut reports = Vec::new();
+        let mut outcomes = Vec::new();
+        let mut failures = Vec::new();
+        let finding = search.run(&self.output, |rate| {
+            let name = format!("rate-{rate}");
+            let step = Settings {
+                rate: Some(rate),
+                ..settings.clone()
+            };
+            let plan = step.plan(address, &fresh_topic(&name));
+            let measured = measure(&name, &broker, &plan, connector, self.local_broker());
+            let (report, outcome) = measured.inspect_err(|why| failures.push(why.clone()))?;
+            reports.push(report.clone());
+            outcomes.push(outcome);
+            Ok(report)
+        });
+        drop(pinned);
+        // The steps have already shown each overload.
+        for warning in warnings_of(reports.iter().filter(|it| it.overload().is_none())) {
+            self.output.show(&format!("warning: {warning}\n"));
+        }
+        let machine = self.machine_after(before)?;
+        let session = Session {
+            kafka_version: None,
+            settings: &settings,
+            reports: &reports,
+            outcomes: &Vec::from_iter(&outcomes),
+            machine: machine.as_ref(),
+            points: &[],
+            failures: &failures,
+        };
+        write_with(&self.output, &session, Subject::Search(&finding))?;
+        finding.check()
+    }
+
+    fn name_of(&self, address: SocketAddr) -> String {
+        self.broker_name.clone().unwrap_or(address.to_string())
+    }
+
+    fn local_broker(&self) -> LocalBroker {
+        LocalBroker {
+            pids: self.broker_pid.clone(),
+            data: self.broker_data.clone(),
+            metrics: self.broker_metrics.clone(),
+        }
     }
 
     /// Warns that without load flags the run saturates the broker.
@@ -178,6 +240,12 @@ impl RunArguments {
         }
     }
 
+    /// Measures the machine again, if it was measured before. A limits file gives the same values.
+    fn machine_after(&self, before: Option<Measured>) -> Result<Option<Baseline>, String> {
+        let both = before.zip(self.machine()?);
+        Ok(both.map(|(before, after)| Baseline::of(before, after)))
+    }
+
     /// Returns the run's name and settings. Flags override the file, which overrides the preset.
     fn settings(&self, workload: Option<Kind>) -> Result<(String, Settings), String> {
         let mut settings = Settings {
@@ -197,6 +265,7 @@ impl RunArguments {
             settings = settings.or(preset.settings_for_one(self.smoke)?);
             name = preset.name.to_string();
         }
+        self.search.set_first_rate(&mut settings);
         self.settings.check_flags(&settings)?;
         Ok((name, settings))
     }

@@ -10,6 +10,7 @@ use crate::output::Output;
 use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
 use crate::report::{Report, grouped};
+use crate::runs::Subject;
 use crate::settings::Settings;
 use crate::setup::Setup;
 use crate::targets::Target;
@@ -58,15 +59,14 @@ impl ScaleArguments {
         ));
         let reports = || targets.iter().flat_map(Target::reports);
         let holds = reports().all(Report::is_valid);
-        let points = Point::of(&curves);
         if let Some(file) = output.plot.as_ref().filter(|_| holds) {
-            draw_scaling(file, output.formats(), curves, reports())?;
+            draw_scaling(file, output.formats(), curves.clone(), reports())?;
         }
         let output = Output {
             plot: None,
             ..output.clone()
         };
-        finish(&targets, &base, &machine, &points, &output)
+        finish(&targets, &base, &machine, Subject::Scale(&curves), &output)
     }
 }
 

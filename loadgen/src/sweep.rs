@@ -6,26 +6,30 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::net::Ipv4Addr;
 
 use clap::Args;
 use thalweg_load::Durability;
 
+use crate::address::Address;
+use crate::broker_spec::{BrokerSpec, Entry};
 use crate::comparison::Spread;
+use crate::external::ExternalBroker;
 use crate::numbers::parse_rate;
+use crate::observer::LocalBroker;
 use crate::output::Output;
 use crate::plot::draw_sweep;
 use crate::presets::Preset;
-use crate::report::{Percentiles, Report, grouped, with_shared_cores};
+use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_shared_cores};
+use crate::runs::Subject;
 use crate::settings::Settings;
 use crate::setup::Setup;
 use crate::targets::Target;
 use crate::versus::{SECONDS_EACH, finish, run_rounds};
 
-/// The preset that gives all other settings.
+/// The preset that gives all other settings, unless there is a workload file.
 const PRESET: &str = "open-50k";
 pub const RATES: &str = "10k,30k,100k,300k,1m,2m,3m,5m,10m,20m";
-/// A broker that takes less than this share of the offered rate is saturated.
-pub const RATE_KEPT_MIN: f64 = 0.95;
 /// The names of `Step::latencies_us`.
 pub const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
@@ -43,6 +47,14 @@ pub struct SweepArguments {
     /// How often each broker runs at each rate; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     repeats: u16,
+    /// Sweep only this running broker or cluster, and start none; --against compares several
+    #[arg(long, visible_alias = "bootstrap-server", value_name = "HOST:PORT")]
+    #[arg(value_parser = Address::parse, value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["against", "running_thalweg", "nodes", "tls"])]
+    broker: Vec<Address>,
+    /// What that broker is called in reports and charts [default: its address]
+    #[arg(long, value_name = "NAME", requires = "broker")]
+    broker_name: Option<String>,
     #[command(flatten)]
     setup: Setup,
 }
@@ -56,8 +68,14 @@ pub struct LatencyCurve {
     /// The durability according to the broker's topic configs.
     pub durability: Durability,
     pub steps: Vec<Step>,
-    /// Why the broker was not run at higher rates.
-    end: Option<String>,
+    pub end: Option<CurveEnd>,
+}
+
+/// The rate that has no latencies, and above which the broker was not run.
+#[derive(Debug, PartialEq)]
+pub struct CurveEnd {
+    pub rate: u64,
+    pub reason: String,
 }
 
 #[derive(Debug, PartialEq)]
@@ -79,7 +97,14 @@ impl SweepArguments {
         if self.setup.settings.rate.is_some() || self.setup.settings.load.is_some() {
             return Err("a sweep takes --rates, not --rate or --load".to_owned());
         }
-        let base = self.setup.prepare(Sweep::defaults()?)?;
+        self.select_broker();
+        let base = self.setup.prepare(self.defaults()?)?;
+        let rate = self.rates.iter().copied().min();
+        Settings {
+            rate,
+            ..base.clone()
+        }
+        .check_plan()?;
         let Setup {
             field, mut output, ..
         } = self.setup;
@@ -95,11 +120,51 @@ impl SweepArguments {
         let caption = sweep.caption(&targets);
         let mut summary = format!("\n{caption}{}", describe(&curves));
         machine.write(&mut summary);
+        for warning in warnings_of(targets.iter().flat_map(Target::reports)) {
+            let _ = writeln!(summary, "warning: {warning}");
+        }
         output.show(&summary);
         let plot = output.plot.take();
-        finish(&targets, &base, &machine, &[], &output)?;
+        let subject = Subject::Sweep {
+            curves: &curves,
+            caption: &caption,
+        };
+        finish(&targets, &base, &machine, subject, &output)?;
         plot.map_or(Ok(()), |name| {
             draw_sweep(&name, output.formats(), &curves, caption)
+        })
+    }
+
+    /// Makes the broker of `--broker`, if there is one, the only one.
+    fn select_broker(&mut self) {
+        let Some((address, alternatives)) = self.broker.split_first() else {
+            return;
+        };
+        let broker = ExternalBroker {
+            name: self
+                .broker_name
+                .take()
+                .unwrap_or(address.socket.to_string()),
+            address: address.clone(),
+            alternatives: alternatives.to_vec(),
+            local: LocalBroker::default(),
+        };
+        self.setup.field.against = vec![Entry::Broker(BrokerSpec::Running(broker))];
+        self.setup.field.without_thalweg = true;
+    }
+
+    /// Returns the defaults. A workload file gets none that shape the load, so that it means the
+    /// same as in `run`.
+    fn defaults(&self) -> Result<Settings, String> {
+        let all = Sweep::defaults()?;
+        if self.setup.file.is_none() {
+            return Ok(all);
+        }
+        Ok(Settings {
+            rate: all.rate,
+            warm_up: all.warm_up,
+            seconds: all.seconds,
+            ..Settings::default()
         })
     }
 }
@@ -121,10 +186,15 @@ impl Sweep<'_> {
             1 => "one run".to_owned(),
             count => format!("the median of {count} runs"),
         };
+        let mut reports = targets.iter().flat_map(Target::reports);
+        let meaning = reports
+            .find(|it| it.is_valid())
+            .map_or("unknown", Report::latency_meaning);
+        let linger = self.base.plan((Ipv4Addr::LOCALHOST, 0).into(), "").linger;
         let caption = format!(
-            "Open loop; latency until the acknowledgement, including up to {} ms in which a batch \
-             fills\nEach point is {runs}; a line ends at the highest rate that was kept",
-            self.base.linger_ms.unwrap_or_default(),
+            "Open loop; latency {meaning}, including a linger of {} ms\n\
+             Each point is {runs}; a line ends at the highest rate that was kept",
+            linger.as_micros() as f64 / 1e3,
         );
         with_shared_cores(&caption, targets.iter().flat_map(Target::reports))
     }
@@ -172,30 +242,26 @@ impl LatencyCurve {
     }
 
     /// Adds the runs at one rate. Beyond saturation, latency only measures the length of the run.
-    fn add(&mut self, rate: u64, reports: &[Report]) {
+    pub fn add(&mut self, rate: u64, reports: &[Report]) {
         if let Some(guarantees) = reports.iter().find_map(|it| it.guarantees.as_ref()) {
             self.durability = guarantees.durability;
         }
-        let spread = |of: &dyn Fn(&Report) -> Option<f64>| {
-            Spread::of(reports.iter().map(of).collect::<Option<_>>()?)
+        let latency = |of: fn(&Percentiles) -> f64| {
+            let values = reports.iter().map(|it| it.latency().map(of));
+            Spread::of(values.collect::<Option<_>>()?)
         };
-        let latency = |of: fn(&Percentiles) -> f64| spread(&|it| it.latency().map(of));
         let latencies = [
             latency(|it| it.p50),
             latency(|it| it.p99),
             latency(|it| it.p99_9),
         ];
-        let offered = grouped(rate as f64);
-        match (spread(&|it| it.rate_kept), latencies) {
-            (Some(kept), _) if kept.median < RATE_KEPT_MIN => {
-                let percent = 100.0 * kept.median;
-                self.end = Some(format!("saturated: {percent:.0} % of {offered} records/s"));
-            }
-            (Some(_), [Some(p50), Some(p99), Some(p99_9)]) => {
-                let latencies_us = [p50, p99, p99_9];
-                self.steps.push(Step { rate, latencies_us });
-            }
-            _ => self.end = Some(format!("a run at {offered} records/s has no result")),
+        if let [Some(p50), Some(p99), Some(p99_9)] = latencies {
+            let latencies_us = [p50, p99, p99_9];
+            self.steps.push(Step { rate, latencies_us });
+        } else {
+            let overload = Overload::among(reports).map(|it| it.to_string());
+            let reason = overload.unwrap_or("a run has no result".to_owned());
+            self.end = Some(CurveEnd { rate, reason });
         }
     }
 }
@@ -212,7 +278,12 @@ pub fn describe(curves: &[LatencyCurve]) -> String {
             }
             out.push('\n');
         }
-        let _ = writeln!(out, "  {}", curve.end.as_deref().unwrap_or("not saturated"));
+        let _ = match &curve.end {
+            Some(CurveEnd { rate, reason }) => {
+                writeln!(out, "  {:>10} records/s  {reason}", grouped(*rate as f64))
+            }
+            None => writeln!(out, "  not saturated"),
+        };
     }
     out
 }
@@ -243,20 +314,21 @@ mod tests {
     }
 
     #[test]
-    fn a_curve_has_medians_and_ends_at_the_first_rate_that_most_runs_miss() {
+    fn a_curve_has_medians_and_ends_at_the_first_rate_that_a_run_misses() {
         let mut curve = LatencyCurve::new("a");
 
         curve.add(
             1_000,
-            &[report(1.0, 1e3), report(0.5, 9e3), report(1.0, 2e3)],
+            &[report(1.0, 1e3), report(1.0, 9e3), report(1.0, 2e3)],
         );
         curve.add(
             2_000,
-            &[report(1.0, 1e3), report(0.5, 9e3), report(0.6, 2e3)],
+            &[report(1.0, 1e3), report(1.0, 9e3), report(0.6, 2e3)],
         );
 
         let expected = "1,000 records/s  p50 2.00 (1.00-9.00)  p99 4.00 (2.00-18.00)  \
-                        p99.9 6.00 (3.00-27.00)\n  saturated: 60 % of 2,000 records/s\n";
+                        p99.9 6.00 (3.00-27.00)\n       \
+                        2,000 records/s  overloaded, kept 60 % in 1 of 3 rounds\n";
         let text = describe(&[curve]);
         assert!(text.ends_with(expected), "{text}");
     }
@@ -271,6 +343,6 @@ mod tests {
         );
 
         assert_eq!(curve.steps, []);
-        assert_eq!(curve.end.unwrap(), "a run at 1,000 records/s has no result");
+        assert_eq!(curve.end.unwrap().reason, "a run has no result");
     }
 }

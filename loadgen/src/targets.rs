@@ -99,7 +99,7 @@ pub struct BrokerArguments {
     kills: KillPlan,
     /// Leave Thalweg out and compare the other brokers with each other
     #[arg(long)]
-    without_thalweg: bool,
+    pub without_thalweg: bool,
     /// Thalweg's cores; all if not given
     #[arg(long)]
     cores: Option<usize>,

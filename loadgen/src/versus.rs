@@ -15,7 +15,7 @@ use crate::output::{Output, check_writable};
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::results::{ResultsArguments, SECONDS, WARM_UP_SECONDS};
-use crate::runs::{Session, origin, write};
+use crate::runs::{Session, Subject, origin, write_with};
 use crate::scale::Point;
 use crate::settings::Settings;
 use crate::setup::Setup;
@@ -40,7 +40,7 @@ pub struct VersusArguments {
     summary: Option<PathBuf>,
     /// Write tables and charts into this directory and regenerate its page, as `loadgen results`
     /// does; runs then default to a minute
-    #[arg(long, conflicts_with_all = ["file", "summary", "format", "json", "hgrm", "plot"])]
+    #[arg(long, conflicts_with_all = ["file", "summary", "format", "json", "html", "hgrm", "plot"])]
     out: Option<PathBuf>,
     /// Also regenerate the first table of this file from all results in the directory
     #[arg(long, value_name = "FILE", requires = "out")]
@@ -54,6 +54,7 @@ impl VersusArguments {
         let preset = self.preset.as_deref().map(Preset::named).transpose()?;
         let base = preset.map(|it| it.settings(self.smoke));
         let settings = self.setup.prepare(base.unwrap_or_default())?;
+        settings.check_plan()?;
         check_writable("--summary", self.summary.as_deref())?;
         match self.out.take() {
             Some(out) => self.results(out).run(),
@@ -105,14 +106,21 @@ impl VersusArguments {
         machine.bare_servers = bare_servers;
         machine.floors = floors;
         let brokers = targets.iter().map(Target::broker_runs).collect();
-        let summary = Comparison::new(brokers, machine.clone()).summary();
+        let comparison = Comparison::new(brokers, machine.clone());
+        let summary = comparison.summary();
         output.show(&summary);
         if let Some(file) = &self.summary {
             let about = preset.map_or("a workload file", |it| it.about);
             let about = format!("{name} ({about})\n{}", origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;
         }
-        finish(&targets, settings, &machine, &[], output)
+        finish(
+            &targets,
+            settings,
+            &machine,
+            Subject::Rounds(&comparison),
+            output,
+        )
     }
 }
 
@@ -137,7 +145,7 @@ pub fn finish(
     targets: &[Target],
     settings: &Settings,
     machine: &Baseline,
-    points: &[Point],
+    subject: Subject<'_>,
     output: &Output,
 ) -> Result<(), String> {
     let runs = || targets.iter().flat_map(|it| it.rounds.iter().flatten());
@@ -148,16 +156,20 @@ pub fn finish(
         plot: output.plot.clone().filter(|_| failed == 0),
         ..output.clone()
     };
+    let points = match subject {
+        Subject::Scale(curves) => Point::of(curves),
+        _ => Vec::new(),
+    };
     let session = Session {
         kafka_version: targets.iter().find_map(|it| it.version.as_deref()),
         settings,
         reports: &reports,
         outcomes: &outcomes,
         machine: Some(machine),
-        points,
+        points: &points,
         failures: &[],
     };
-    write(&output, &session)?;
+    write_with(&output, &session, subject)?;
     match failed {
         0 => Ok(()),
         _ => Err(format!(

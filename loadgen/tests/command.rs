@@ -101,7 +101,7 @@ fn each_command_with_a_broker_reads_its_client_properties() {
 #[test]
 fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
     let (_listener, broker) = silent_broker();
-    for flag in ["--json", "--hgrm", "--plot"] {
+    for flag in ["--json", "--html", "--hgrm", "--plot"] {
         let scratch = Scratch::new("output");
         let file = scratch.0.join("missing/run").display().to_string();
 
@@ -201,6 +201,12 @@ fn the_flags_of_kafkas_tool_get_their_equivalents_as_tips() {
 fn settings_that_cannot_work_are_refused_before_the_run() {
     let (_listener, broker) = silent_broker();
     for (line, why) in [
+        ("run --max-p99 20", "a latency with a unit"),
+        ("run --max-p99 20ms --records 5", "without --records"),
+        ("run --max-p99 20ms --max-rate 0", "a rate of zero"),
+        ("consume --max-p99 20ms", "a rate is for the workloads"),
+        ("sweep --file missing.toml", "missing.toml: No such file"),
+        ("sweep --against kafka", "cannot be used with"),
         ("run --configs retention.ms", "not of the form KEY=VALUE"),
         ("run --configs cleanup.policy=compact,delete", "add --keys"),
         (

@@ -101,11 +101,17 @@ const fn colour(red: u8, green: u8, blue: u8) -> BackendColor {
 }
 
 impl Chart {
-    pub fn write_svg(&self, file: &Path) -> Result<(), String> {
+    /// Returns the chart as an `svg` element in light colours.
+    pub fn svg(&self) -> Result<String, String> {
         let size = (WIDTH as u32, self.height() as u32);
         let mut svg = String::new();
         self.draw(Canvas(SVGBackend::with_string(&mut svg, size), 1))
-            .map_err(|error| format!("{}: {error}", file.display()))?;
+            .map_err(|error| format!("drawing a chart: {error}"))?;
+        Ok(svg)
+    }
+
+    pub fn write_svg(&self, file: &Path) -> Result<(), String> {
+        let svg = self.svg()?;
         let svg = svg.replacen("</svg>", &format!("{}</svg>", dark_style()), 1);
         fs::write(file, svg).map_err(|error| format!("{}: {error}", file.display()))
     }

@@ -6,7 +6,9 @@
 
 mod chart;
 mod glyphs;
+mod inline;
 mod over_time;
+mod search;
 mod sweep;
 
 use std::path::{Path, PathBuf};
@@ -17,7 +19,9 @@ use crate::presets::Preset;
 use crate::report::{Overload, Report, grouped, with_shared_cores};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
+pub use inline::{Svg, inline_charts};
 pub use over_time::OverTime;
+pub use search::draw_search;
 pub use sweep::draw_sweep;
 
 /// The highest percentile drawn, in nines: 99.9999 %.
@@ -69,6 +73,10 @@ pub fn draw_scaling<'a>(
     curves: Vec<Curve>,
     reports: impl IntoIterator<Item = &'a Report>,
 ) -> Result<(), String> {
+    write(&scaling_chart(&curves, reports), name, "scaling", formats)
+}
+
+fn scaling_chart<'a>(curves: &[Curve], reports: impl IntoIterator<Item = &'a Report>) -> Chart {
     let values = || curves.iter().flat_map(|curve| &curve.1);
     let decades = values()
         .map(|it| f64::from(it.0).log10())
@@ -84,7 +92,7 @@ pub fn draw_scaling<'a>(
         let points = points.iter().map(|it| (f64::from(it.0).log10(), it.1));
         (name.clone(), points.collect())
     });
-    let chart = Chart {
+    Chart {
         title: "records per second by partitions".to_string(),
         about: with_shared_cores("the same load over more and more partitions", reports),
         origin: machine_and_date(),
@@ -100,8 +108,7 @@ pub fn draw_scaling<'a>(
         series: series(lines.collect(), |(decade, rate)| {
             (decade / decades, rate / top)
         }),
-    };
-    write(&chart, name, "scaling", formats)
+    }
 }
 
 fn write(chart: &Chart, name: &Path, kind: &str, formats: Formats) -> Result<(), String> {

@@ -30,7 +30,7 @@ impl OverTime<'_> {
         chart.map_or(Ok(()), |it| write(&it, name, "over-time", formats))
     }
 
-    fn chart(&self) -> Option<Chart> {
+    pub(super) fn chart(&self) -> Option<Chart> {
         let is_shown = |it: &&Report| is_drawn(&it.broker_name, self.reports);
         let runs = self.reports.iter().filter(is_shown);
         let runs: Vec<&Report> = runs.filter(|it| it.timeline.p99_us.len() > 1).collect();

@@ -29,7 +29,7 @@ pub fn draw_sweep(
     write(&chart(curves, about), name, "sweep", formats)
 }
 
-fn chart(curves: &[LatencyCurve], about: String) -> Chart {
+pub(super) fn chart(curves: &[LatencyCurve], about: String) -> Chart {
     let steps = || curves.iter().flat_map(|it| &it.steps);
     let rates = scale(steps().map(|it| it.rate as f64));
     let latencies = scale(steps().flat_map(|it| it.latencies_us).map(|it| it.median));
@@ -117,7 +117,7 @@ pub(super) fn ticks(scale: &Decades, max: usize, label: fn(f64) -> String) -> Ve
 }
 
 /// Formats a count with a suffix, such as `300k`.
-fn count(value: f64) -> String {
+pub(super) fn count(value: f64) -> String {
     match value {
         1e6.. => format!("{}M", value / 1e6),
         1e3.. => format!("{}k", value / 1e3),

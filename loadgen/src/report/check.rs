@@ -45,7 +45,7 @@ impl Report {
     }
 
     /// Returns the first reason why the run is not valid, as a message suffix.
-    fn cause(&self) -> String {
+    pub fn cause(&self) -> String {
         let refusal = self.errors.keys().next();
         match (refusal, &self.failure) {
             _ if !self.ledger.holds && self.ledger.not_read_back.is_none() => {

@@ -8,13 +8,17 @@ use serde::Serialize;
 use thalweg_load::{Latencies, Outcome};
 
 use super::provenance::{commit, date};
+use crate::comparison::Comparison;
+use crate::html;
 use crate::limits::Baseline;
 use crate::output::Output;
-use crate::plot::draw;
+use crate::plot::{Curve, draw, draw_search};
 use crate::process::Machine;
 use crate::report::Report;
 use crate::scale::Point;
+use crate::search::Finding;
 use crate::settings::Settings;
+use crate::sweep::LatencyCurve;
 
 /// The JSON output: reports, with the context needed to reproduce them.
 #[derive(Serialize)]
@@ -32,6 +36,8 @@ struct Document<'a> {
     limits: Option<&'a Baseline>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     points: &'a [Point],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    search: Option<&'a Finding>,
     reports: &'a [Report],
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     troubles: &'a [String],
@@ -53,8 +59,48 @@ pub struct Session<'a> {
     pub failures: &'a [String],
 }
 
-/// Writes the requested output files. Runs that failed verification get no percentile file.
+/// What a command has derived from its runs.
+#[derive(Clone, Copy)]
+pub enum Subject<'a> {
+    /// One or more rounds of one load, on one or more brokers.
+    Rounds(&'a Comparison),
+    Search(&'a Finding),
+    Sweep {
+        curves: &'a [LatencyCurve],
+        caption: &'a str,
+    },
+    Scale(&'a [Curve]),
+}
+
+/// Writes the requested files that need only the runs, which are all but the HTML report.
 pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
+    write_figures(output, session, None)
+}
+
+/// Writes all requested files.
+pub fn write_with(
+    output: &Output,
+    session: &Session<'_>,
+    subject: Subject<'_>,
+) -> Result<(), String> {
+    let search = match subject {
+        Subject::Search(finding) => Some(finding),
+        _ => None,
+    };
+    write_figures(output, session, search)?;
+    if let Some(file) = &output.html {
+        let page = html::page(session, subject)?;
+        fs::write(file, page).map_err(|e| format!("{}: {e}", file.display()))?;
+    }
+    Ok(())
+}
+
+/// Writes JSON, percentiles and charts. Runs that failed verification get no percentile file.
+fn write_figures(
+    output: &Output,
+    session: &Session<'_>,
+    search: Option<&Finding>,
+) -> Result<(), String> {
     let (reports, outcomes) = (session.reports, session.outcomes);
     if output.json.is_some() || output.prints_json() {
         let command = std::env::args().skip(1).collect();
@@ -67,6 +113,7 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
             settings: session.settings,
             limits: session.machine,
             points: session.points,
+            search,
             reports,
             troubles: session.failures,
         };
@@ -91,7 +138,10 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
         }
     }
     if let Some(file) = &output.plot {
-        draw(file, output.formats(), reports, outcomes)?;
+        match search {
+            Some(finding) => draw_search(file, output.formats(), finding)?,
+            None => draw(file, output.formats(), reports, outcomes)?,
+        }
     }
     Ok(())
 }
@@ -116,7 +166,7 @@ fn percentile_files(file: &Path, reports: &[Report]) -> Vec<PathBuf> {
         } else {
             String::new()
         };
-        let broker = &report.broker_name;
+        let broker = report.broker_name.replace('/', "-");
         file.with_file_name(format!("{stem}{name}-{broker}-{round}.{extension}"))
     };
     reports.iter().enumerate().map(path_of).collect()

@@ -17,7 +17,7 @@ impl Settings {
     pub(super) fn topic_configs(&self, replicas: u16) -> Vec<(String, String)> {
         let mut configs = self.given_configs();
         if let Some(durability) = self.durability {
-            // `check_configs` has reported a conflict before any plan is run.
+            // `check_durability` has reported a conflict before any plan is run.
             let _ = durability.add_to(&mut configs);
         }
         if replicas > 2 && !configs.iter().any(|it| it.0 == MIN_IN_SYNC) {
@@ -28,12 +28,8 @@ impl Settings {
 
     /// Rejects topic configs that contradict the other settings.
     pub(super) fn check_configs(&self) -> Result<(), String> {
-        let mut configs = self.given_configs();
-        if let Some(durability) = self.durability {
-            let name = durability.name();
-            let conflict = |config| format!("--durability {name} conflicts with {config}");
-            durability.add_to(&mut configs).map_err(conflict)?;
-        }
+        self.check_durability()?;
+        let configs = self.given_configs();
         let mut policies = configs.iter().filter(|it| it.0 == "cleanup.policy");
         if policies.any(|it| it.1.contains("compact")) {
             if self.keys.is_none_or(|it| it.0 == Keys::None) {
@@ -43,6 +39,17 @@ impl Settings {
                 "loadgen: records that compaction removes during the run count as lost; \
                  min.compaction.lag.ms=1h prevents that"
             );
+        }
+        Ok(())
+    }
+
+    /// Rejects a topic config that implies the other durability.
+    pub fn check_durability(&self) -> Result<(), String> {
+        let mut configs = self.given_configs();
+        if let Some(durability) = self.durability {
+            let name = durability.name();
+            let conflict = |config| format!("--durability {name} conflicts with {config}");
+            durability.add_to(&mut configs).map_err(conflict)?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Completes the settings for one broker, and converts them to the engine's plan.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -73,6 +73,12 @@ impl Settings {
         let groups = f64::from(self.groups.unwrap_or(base.groups));
         let fan_out = self.fan_out.unwrap_or(groups).max(f64::MIN_POSITIVE);
         (fan_out.ceil() as u32, fan_out + 1.0 - fan_out.ceil())
+    }
+
+    /// Rejects settings that the engine cannot run, before any broker is started.
+    pub fn check_plan(&self) -> Result<(), String> {
+        let plan = self.plan((Ipv4Addr::LOCALHOST, 0).into(), "");
+        plan.check().map_err(|error| error.to_string())
     }
 
     /// Builds the plan for one broker, with the engine's defaults for unset values.

@@ -1,0 +1,113 @@
+//! The top of the report: each broker's main result.
+
+use super::markup::Html;
+use super::{brokers, runs_of};
+use crate::comparison::{Comparison, P99, RECORDS};
+use crate::plot::Curve;
+use crate::report::{Overload, Report, grouped, time};
+use crate::runs::Subject;
+use crate::search::Finding;
+use crate::sweep::LatencyCurve;
+
+/// One broker's main result.
+struct Card {
+    /// The figure, or why there is none.
+    figure: Result<String, String>,
+    detail: String,
+}
+
+pub fn write(html: &mut Html, reports: &[Report], subject: Subject<'_>) {
+    html.markup("<section class=\"cards\">");
+    for broker in brokers(reports) {
+        let card = match subject {
+            Subject::Search(finding) => Some(of_search(finding)),
+            _ if !runs_of(broker, reports).all(Report::is_valid) => None,
+            Subject::Rounds(comparison) => of_rounds(broker, reports, comparison),
+            Subject::Sweep { curves, .. } => of_sweep(broker, curves),
+            Subject::Scale(curves) => of_scale(broker, curves),
+        };
+        let card = card.unwrap_or(Card {
+            figure: Err("no result".to_owned()),
+            detail: String::new(),
+        });
+        html.markup("<div class=\"card\">");
+        html.element("h3", broker);
+        match &card.figure {
+            Ok(figure) => html.element("strong", figure),
+            Err(why) => html.element("mark", why),
+        }
+        html.element("p", &card.detail);
+        html.markup("</div>");
+    }
+    html.markup("</section>\n");
+    if let Some(report) = reports.iter().find(|it| it.is_valid()) {
+        let note = format!(
+            "Latency is the time {}. The p99 is the latency that 99 % stay within.",
+            report.latency_meaning()
+        );
+        html.element("p class=\"note\"", &note);
+    }
+}
+
+fn of_search(finding: &Finding) -> Card {
+    let headline = finding.headline();
+    Card {
+        figure: match finding.rate {
+            Some(_) => Ok(headline),
+            None => Err(headline),
+        },
+        detail: finding.explanation(),
+    }
+}
+
+/// Leads with the latency at a fixed rate, and with the rate at full speed.
+fn of_rounds(broker: &str, reports: &[Report], comparison: &Comparison) -> Option<Card> {
+    let p99 = comparison.values(broker, P99).map(|it| time(it.median));
+    let Some(offered) = runs_of(broker, reports).find_map(|it| it.rate_wanted) else {
+        let rate = grouped(comparison.values(broker, RECORDS)?.median);
+        return Some(Card {
+            figure: Ok(format!("{rate} records/s")),
+            detail: p99.map_or(String::new(), |it| format!("with a p99 of {it}")),
+        });
+    };
+    Some(Card {
+        figure: match Overload::among(runs_of(broker, reports)) {
+            Some(overload) => Err(overload.to_string()),
+            None => Ok(format!("p99 {}", p99?)),
+        },
+        detail: format!("at an offered {} records/s", grouped(offered)),
+    })
+}
+
+fn of_sweep(broker: &str, curves: &[LatencyCurve]) -> Option<Card> {
+    let curve = curves.iter().find(|it| it.broker == broker)?;
+    let Some(step) = curve.steps.last() else {
+        let end = curve.end.as_ref()?;
+        return Some(Card {
+            figure: Err(end.reason.clone()),
+            detail: format!("at an offered {} records/s", grouped(end.rate as f64)),
+        });
+    };
+    let [_, p99, _] = step.latencies_us;
+    let which = if curve.end.is_some() {
+        "kept"
+    } else {
+        "offered"
+    };
+    Some(Card {
+        figure: Ok(format!("{} records/s", grouped(step.rate as f64))),
+        detail: format!(
+            "the highest rate {which}, with a p99 of {}",
+            time(p99.median)
+        ),
+    })
+}
+
+fn of_scale(broker: &str, curves: &[Curve]) -> Option<Card> {
+    let (_, points) = curves.iter().find(|it| it.0 == broker)?;
+    let (partitions, rate) = *points.iter().max_by_key(|it| it.0)?;
+    Some(Card {
+        figure: Ok(format!("{} records/s", grouped(rate))),
+        detail: format!("over {} partitions", grouped(partitions.into())),
+    })
+}

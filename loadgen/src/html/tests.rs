@@ -1,0 +1,118 @@
+//! Tests what the report shows of users' names, and of runs without a result.
+
+use thalweg_load::Outcome;
+
+use super::*;
+use crate::comparison::{BrokerRuns, Comparison};
+use crate::limits::Baseline;
+use crate::report::{Percentiles, SideReport};
+use crate::settings::Settings;
+use crate::sweep::LatencyCurve;
+
+const NAME: &str = "<u>R&D</u>";
+const ESCAPED: &str = "&lt;u&gt;R&amp;D&lt;/u&gt;";
+
+fn report(broker: &str, rate_kept: f64, p99: f64) -> Report {
+    let mut report = Report {
+        name: NAME.to_owned(),
+        broker_name: broker.to_owned(),
+        seconds: 2.0,
+        rate_wanted: Some(1e3),
+        rate_kept: Some(rate_kept),
+        produced: Some(SideReport {
+            records_per_second: Some(1e3 * rate_kept),
+            latency_us: Some(Percentiles {
+                p99,
+                ..Percentiles::default()
+            }),
+            ..SideReport::default()
+        }),
+        ..Report::default()
+    };
+    report.ledger.holds = true;
+    report.timeline.p99_us = vec![(1.0, p99), (2.0, p99)];
+    report
+}
+
+/// Returns the pages of `versus`, `sweep` and `scale` for one run of each broker.
+fn pages(reports: &[Report]) -> [String; 3] {
+    let outcome = Outcome::default();
+    let session = Session {
+        kafka_version: None,
+        settings: &Settings {
+            configs: Some(vec![format!("key={NAME}")]),
+            ..Settings::default()
+        },
+        reports,
+        outcomes: &vec![&outcome; reports.len()],
+        machine: None,
+        points: &[],
+        failures: &[format!("topic {NAME} is invalid")],
+    };
+    let mut brokers = Vec::new();
+    let mut curves = Vec::new();
+    let mut scaling = Vec::new();
+    for report in reports {
+        let name = report.broker_name.clone();
+        let mut curve = LatencyCurve::new(&name);
+        curve.add(1_000, std::slice::from_ref(report));
+        curves.push(curve);
+        scaling.push((name.clone(), vec![(1, 1e3)]));
+        let rounds = vec![Some(report.clone())];
+        brokers.push(BrokerRuns { name, rounds });
+    }
+    let comparison = Comparison::new(brokers, Baseline::default());
+    let sweep = Subject::Sweep {
+        curves: &curves,
+        caption: NAME,
+    };
+    [
+        Subject::Rounds(&comparison),
+        sweep,
+        Subject::Scale(&scaling),
+    ]
+    .map(|it| page(&session, it).unwrap())
+}
+
+#[test]
+fn names_stay_text_in_the_page_and_in_its_charts() {
+    for page in pages(&[report(NAME, 1.0, 2e3)]) {
+        assert!(!page.contains("<u>") && !page.contains("R&D"), "{page}");
+        assert!(page.contains(&format!("key={ESCAPED}")), "{page}");
+        assert!(page.contains(&format!("topic {ESCAPED}")), "{page}");
+        assert!(page.contains("<svg"), "{page}");
+        for rest in page.split("<svg").skip(1) {
+            let (chart, _) = rest.split_once("</svg>").unwrap();
+            assert!(chart.contains(ESCAPED), "{chart}");
+        }
+    }
+}
+
+#[test]
+fn an_overloaded_broker_has_no_latency_and_no_ratio() {
+    let [kept, ..] = pages(&[report("a", 1.0, 2e3), report("b", 1.0, 8e3)]);
+    let missed = pages(&[report("a", 1.0, 2e3), report("b", 0.6, 8e3)]);
+
+    assert!(kept.contains("8.00 ms") && kept.contains("0.25×"), "{kept}");
+    for page in missed {
+        assert!(page.contains("<mark>overloaded, kept 60 %"), "{page}");
+        assert!(!page.contains("8.00 ms") && !page.contains('×'), "{page}");
+    }
+}
+
+#[test]
+fn a_failed_run_has_a_warning_and_neither_a_headline_nor_a_chart() {
+    let mut failed = report("a", 1.0, 2e3);
+    failed.failure = Some("the broker hung up".to_owned());
+
+    for page in pages(&[failed]) {
+        assert!(
+            page.contains("on a failed: the broker hung up</li>"),
+            "{page}"
+        );
+        assert!(
+            !page.contains("<strong>") && !page.contains("<svg"),
+            "{page}"
+        );
+    }
+}
