@@ -8,7 +8,7 @@ use shapes::{
 };
 use thalweg_load::Keys;
 
-use crate::java::JAVA_PRESET;
+use crate::java::{JAVA_PIPELINE, JAVA_PRESET, is_java_preset};
 use crate::settings::{Kind, Settings};
 use crate::values::{KeyChoice, Lengths};
 
@@ -52,9 +52,10 @@ impl Preset {
     /// Returns the settings for one running broker. Fails if the preset needs a comparison.
     pub fn settings_for_one(&self, smoke: bool) -> Result<Settings, String> {
         match self.cores() {
-            [] if self.name == JAVA_PRESET => Err(format!(
-                "{JAVA_PRESET}: only a comparison starts the Java client: run `loadgen versus \
-                 --preset {JAVA_PRESET} --data-dir DIR`"
+            [] if is_java_preset(self.name) => Err(format!(
+                "{}: only a comparison starts the Java client: run `loadgen versus \
+                 --preset {0} --data-dir DIR`",
+                self.name
             )),
             [] => Ok(self.settings(smoke)),
             _ => Err(format!(
@@ -86,7 +87,7 @@ pub const PRESETS: &[Preset] = &[
         full: Full::Run(|| pipeline(200_000)),
     },
     Preset {
-        name: "pipeline-java",
+        name: JAVA_PIPELINE,
         scenario: 16,
         about: "pipeline with Apache's Java clients",
         full: Full::Run(|| Settings {

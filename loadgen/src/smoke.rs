@@ -7,7 +7,7 @@ use thalweg_client::Connector;
 
 use crate::address::Address;
 use crate::brokers::Thalweg;
-use crate::java::JAVA_PRESET;
+use crate::java::is_java_preset;
 use crate::presets::PRESETS;
 use crate::report::grouped;
 use crate::runs::run_preset;
@@ -57,7 +57,7 @@ impl SmokeArguments {
         let mut failed = 0;
         let mut shown = None;
         // This command needs no JVM.
-        let presets = || PRESETS.iter().filter(|it| it.name != JAVA_PRESET);
+        let presets = || PRESETS.iter().filter(|it| !is_java_preset(it.name));
         for preset in presets() {
             match run_preset(preset, address, &connector, true) {
                 Ok(report) if report.is_valid() => {

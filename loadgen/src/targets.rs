@@ -20,6 +20,7 @@ pub use warm_up::WarmUp;
 use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
 use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg};
 use crate::external::ExternalBroker;
+use crate::java::parse_program;
 use crate::kills::KillPlan;
 use crate::limits::{BareServer, Baseline, Floor, Measured};
 use crate::numbers::parse_seconds;
@@ -80,6 +81,10 @@ pub struct BrokerArguments {
     /// Thalweg's binary; by default the one next to loadgen
     #[arg(long)]
     thalweg_bin: Option<PathBuf>,
+    /// A program that runs the load in place of loadgen's client, such as the franz-go client in
+    /// tests/clients/go/fixed_rate; the load must have a fixed rate
+    #[arg(long, value_name = "PATH", value_parser = parse_program)]
+    client_program: Option<PathBuf>,
     /// Thalweg's I/O driver, as for `thalweg serve`; its own default if not given
     #[arg(long)]
     driver: Option<String>,
@@ -187,6 +192,7 @@ impl BrokerArguments {
             });
         }
         for target in &mut targets {
+            target.client_program.clone_from(&self.client_program);
             target.flags = PreparationFlags {
                 warm_up_seconds_max: self.kafka_warm_up,
                 keeps_producers: self.keeps_producers,
@@ -311,6 +317,7 @@ impl BrokerArguments {
         let is_same = |(one, other)| device_of(one).is_some_and(|it| device_of(other) == Some(it));
         Ok(Target {
             client,
+            client_program: None,
             is_measured: data.zip(self.data_dir.as_deref()).is_some_and(is_same),
             flags: PreparationFlags::default(),
             preparation: None,

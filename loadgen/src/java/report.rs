@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Sample, histogram};
+use super::protocol::{Sample, histogram};
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct JavaReport {

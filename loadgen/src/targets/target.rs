@@ -8,7 +8,7 @@ use thalweg_load::Outcome;
 use super::preparation::{Preparation, PreparationFlags};
 use crate::brokers::Nodes;
 use crate::comparison::BrokerRuns;
-use crate::java::{self, JAVA_PRESET};
+use crate::java::Client;
 use crate::kills::{BrokerKiller, KillPlan};
 use crate::limits::MachineLimits;
 use crate::metrics::MetricsUrl;
@@ -29,6 +29,8 @@ pub struct Target {
     pub version: Option<String>,
     pub(super) address: SocketAddr,
     pub(super) client: ClientProperties,
+    /// The program that runs the loads in place of their own client.
+    pub(super) client_program: Option<PathBuf>,
     pub(super) local: LocalBroker,
     /// Whether the measured machine limits apply to this broker.
     pub(super) is_measured: bool,
@@ -61,6 +63,7 @@ impl Target {
             version: None,
             address: nodes.address(),
             client,
+            client_program: None,
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
@@ -212,9 +215,9 @@ impl Target {
         let nodes = self.started.as_mut();
         let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
         let watch = RunObserver::new(self.local.clone(), killer);
-        match name {
-            JAVA_PRESET => java::measure(&self.name, &plan, &self.client, watch),
-            _ => runs::measure_with(name, &self.name, &plan, connector, scope, watch),
+        match Client::select(name, self.client_program.as_deref()) {
+            Some(client) => client.measure(name, &self.name, &plan, &self.client, watch),
+            None => runs::measure_with(name, &self.name, &plan, connector, scope, watch),
         }
     }
 }
