@@ -243,16 +243,9 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
     let tree = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (page, readme) = (scratch.path("page"), scratch.path("README.md"));
     fs::create_dir(&page).expect("a new folder");
-    for file in fs::read_dir(tree.join("loadgen/results"))
-        .expect("a folder")
-        .flatten()
-    {
-        if file.path().extension().is_some_and(|it| it == "json") {
-            fs::copy(file.path(), page.join(file.file_name())).expect("a copy");
-        }
-    }
-    fs::copy(tree.join("README.md"), &readme).expect("a copy");
-    let before = fs::read_to_string(&readme).expect("text");
+    let stored = tree.join("loadgen/tests/runs/one-in-flight.json");
+    fs::copy(stored, page.join("pipeline.json")).expect("a copy");
+    fs::write(&readme, "before\n| | Thalweg |\n\nafter\n").expect("a new file");
 
     let output = Command::new(loadgen::program())
         .args(["versus", "--preset", "two-million", "--smoke"])
@@ -269,14 +262,42 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert!(output.status.success(), "{printed}");
     let after = fs::read_to_string(&readme).expect("text");
-    let lines = after.lines().zip(before.lines());
-    let lines = lines.filter(|it| !it.0.starts_with("Measured: "));
-    let renewed: Vec<&str> = lines.filter(|it| it.0 != it.1).map(|it| it.0).collect();
-    assert_eq!(renewed.len(), 1, "{renewed:?}");
-    assert!(renewed[0].starts_with("| produce, 64 KiB batches"));
+    assert!(after.starts_with("before\n| | Thalweg | Kafka |\n"));
+    assert!(after.ends_with("\n\nafter\n"), "{after}");
+    for row in ["| 50,000 records/s: ", "| highest rate with 64 KiB batches"] {
+        assert!(after.contains(row), "{after}");
+    }
+    assert!(!page.join("pipeline-throughput.svg").exists());
     assert!(page.join("two-million-throughput.svg").exists());
     let page = fs::read_to_string(page.join("README.md")).expect("it was written");
     assert!(page.contains("| two-million | records/s |"), "{page}");
+}
+
+#[test]
+fn a_load_is_prepared_once_and_its_producers_are_probed_unless_they_are_given() {
+    let scratch = Scratch::new("versus-probes");
+    let broker = start(&scratch, "other");
+    let printed = |flags: &[&str]| {
+        let output = Command::new(loadgen::program())
+            .args(["versus", "--preset", "batch-1k", "--without-thalweg"])
+            .args(["--against", &format!("other={}", broker.address)])
+            .args(["--seconds", "1", "--warm-up", "0", "--repeats", "2"])
+            .args(["--kafka-warm-up", "0.2"])
+            .args(flags)
+            .output();
+        let output = output.expect("it was built");
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        text(&output.stdout) + &text(&output.stderr)
+    };
+
+    let probed = printed(&[]);
+    let given = printed(&["--producers", "1"]);
+
+    for once in ["warming other", "with 2 producers", "that saturate"] {
+        assert_eq!(probed.matches(once).count(), 1, "{once}: {probed}");
+    }
+    assert!(!given.contains("probing"), "{given}");
+    assert!(given.contains("other: may not be warm"), "{given}");
 }
 
 #[test]

@@ -101,6 +101,10 @@ pub const PUBLISH_P99_9: Figure = Figure {
     name: "producers' p99.9 us",
     of: |it| Some(beside_consumers(it)?.p99_9),
 };
+pub const END_TO_END_P50: Figure = Figure {
+    name: "end-to-end p50 us",
+    of: P50.of,
+};
 pub const END_TO_END_P99: Figure = Figure {
     name: "end-to-end p99 us",
     of: P99.of,
@@ -224,7 +228,7 @@ const ALL: [Figure; 34] = [
 ];
 
 /// The figures that include the time in the producers' queues.
-const LATENCIES: [Figure; 16] = [
+const LATENCIES: [Figure; 17] = [
     P50,
     P99,
     P99_9,
@@ -234,6 +238,7 @@ const LATENCIES: [Figure; 16] = [
     PUBLISH_P50,
     PUBLISH_P99,
     PUBLISH_P99_9,
+    END_TO_END_P50,
     END_TO_END_P99,
     ALONE_P99,
     P99_RISE,

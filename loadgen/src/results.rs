@@ -18,7 +18,7 @@ use thalweg_load::Outcome;
 
 use crate::broker_spec::{BrokerSpec, RELAXED, THALWEG};
 use crate::comparison::Comparison;
-use crate::java::JAVA_PRESET;
+use crate::java::{JAVA_PRESET, is_java_preset};
 use crate::limits::Floor;
 use crate::numbers::{parse_rate, parse_seconds};
 use crate::output::{Output, check_writable, create_directory};
@@ -55,7 +55,11 @@ enum Participants {
 }
 
 /// The presets and their participants. Partition and core scaling are run separately.
-const SCHEDULE: [(&str, Participants); 28] = [
+const SCHEDULE: [(&str, Participants); 32] = [
+    ("pipeline", Participants::All),
+    ("pipeline-5k", Participants::All),
+    ("pipeline-200k", Participants::All),
+    ("pipeline-java", Participants::All),
     (PICTURED, Participants::All),
     ("steady-1m", Participants::All),
     (JAVA_PRESET, Participants::All),
@@ -88,6 +92,9 @@ const SCHEDULE: [(&str, Participants); 28] = [
 
 /// The preset of the README's chart of latency over time.
 const PICTURED: &str = "steady-2m";
+/// The name in `--presets` for the rows of the README's table. Its other defaults keep the command
+/// within an hour, even if every warm-up reaches its limit.
+const HEADLINE: &str = "headline";
 const BACKLOG: &str = "backlog";
 const DRIFT: &str = "drift";
 const CORES: &str = "cores";
@@ -110,13 +117,18 @@ fn is_about_latency(settings: &Settings) -> bool {
 
 #[derive(Args)]
 #[command(mut_arg("against", |it| it.default_value("thalweg-relaxed,kafka,kafka-flushed")))]
+#[command(mut_arg("against", |it| it.default_value_if("presets", HEADLINE, "kafka")))]
+#[command(mut_arg("seconds", |it| it.default_value_if("presets", HEADLINE, "30")))]
+#[command(mut_arg("floor_seconds", |it| it.default_value_if("presets", HEADLINE, "0")))]
+#[command(mut_arg("kafka_warm_up", |it| it.default_value_if("presets", HEADLINE, "240")))]
 pub struct ResultsArguments {
     /// Where the tables and charts go
     #[arg(long, default_value = "loadgen/results")]
     pub out: PathBuf,
     /// Only these presets; all others stay as they are. The chart of partitions is
     /// `partitions-scaling`, that of `loadgen sweep` is `latency-sweep`, and `apache-tools` has
-    /// Apache's performance tools as the client
+    /// Apache's performance tools as the client. `headline` is the rows of the README's table, and
+    /// defaults to --against kafka --seconds 30 --floor-seconds 0 --kafka-warm-up 240
     #[arg(long, value_delimiter = ',')]
     pub presets: Vec<String>,
     /// Only regenerate the page from the existing JSON files
@@ -131,7 +143,7 @@ pub struct ResultsArguments {
     /// Seconds of measuring in each run
     #[arg(long, default_value_t = SECONDS, value_parser = parse_seconds)]
     pub seconds: f64,
-    /// Seconds before measuring in each run, except for the Java client, which always has 15
+    /// Seconds before measuring in each run, except for the Java client, which has its preset's
     #[arg(long, default_value_t = WARM_UP_SECONDS)]
     pub warm_up: f64,
     /// The length of `drift`, such as 600 or 10m [default: 30m]
@@ -170,11 +182,12 @@ impl ResultsArguments {
     pub fn run(mut self) -> Result<(), String> {
         self.field.default_replicas(&mut self.settings);
         if self.page_only {
-            return self.write_page();
+            return self.write_page().map(|page| print!("{page}"));
         }
         let begun = Instant::now();
         // Determine the commit before any output makes the tree dirty.
         eprint!("{}", origin());
+        self.expand_headline();
         self.check()?;
         self.settings.check_durability()?;
         create_directory(&self.out)?;
@@ -193,6 +206,10 @@ impl ResultsArguments {
         for (name, participants) in SCHEDULE {
             if self.presets.is_empty() || self.presets.iter().any(|it| it == name) {
                 failures += self.run_preset(name, participants, &mut targets)?;
+                // An interrupted command then loses only the row that it was measuring.
+                if let Err(error) = self.write_page() {
+                    eprintln!("loadgen: {error}");
+                }
             }
         }
         if self.presets.is_empty() || self.presets.iter().any(|it| it == SCALING) {
@@ -200,11 +217,19 @@ impl ResultsArguments {
         }
         // Write the page even if the extra benchmarks fail.
         let extras = self.extras(targets);
-        self.write_page()?;
+        print!("{}", self.write_page()?);
         eprintln!("{:.0} s in all", begun.elapsed().as_secs_f64());
         match failures + extras? {
             0 => Ok(()),
             count => Err(format!("{count} runs failed; the page says which")),
+        }
+    }
+
+    fn expand_headline(&mut self) {
+        if self.presets.iter().any(|it| it == HEADLINE) {
+            self.presets.retain(|it| it != HEADLINE);
+            self.presets
+                .extend(page::headline_presets().map(str::to_owned));
         }
     }
 
@@ -218,10 +243,11 @@ impl ResultsArguments {
     }
 
     fn check(&self) -> Result<(), String> {
-        let known = SCHEDULE
-            .iter()
-            .map(|it| it.0)
-            .chain([CORES, SCALING, SWEEP, APACHE_TOOLS]);
+        let known =
+            SCHEDULE
+                .iter()
+                .map(|it| it.0)
+                .chain([HEADLINE, CORES, SCALING, SWEEP, APACHE_TOOLS]);
         let known: Vec<&str> = known.collect();
         let mut wanted = self.presets.iter();
         if let Some(other) = wanted.find(|it| !known.contains(&it.as_str())) {
@@ -263,17 +289,17 @@ impl ResultsArguments {
         Ok(is_named || (self.presets.is_empty() && starts_all))
     }
 
-    fn write_page(&self) -> Result<(), String> {
+    /// Regenerates the page and the README's table, and returns the page.
+    fn write_page(&self) -> Result<String, String> {
         page::draw_picture(&self.out, &self.out)?;
         let page = page::compose(&self.out)?;
-        print!("{page}");
         write_text(&self.out.join("README.md"), &page)?;
-        let Some(readme) = &self.readme else {
-            return Ok(());
-        };
-        let before =
-            fs::read_to_string(readme).map_err(|e| format!("{}: {e}", readme.display()))?;
-        write_text(readme, &page::update_readme(&before, &self.out)?)
+        if let Some(readme) = &self.readme {
+            let before =
+                fs::read_to_string(readme).map_err(|e| format!("{}: {e}", readme.display()))?;
+            write_text(readme, &page::update_readme(&before, &self.out)?)?;
+        }
+        Ok(page)
     }
 
     fn durations(&self) -> Settings {
@@ -289,7 +315,7 @@ impl ResultsArguments {
         let mut sizes = match name {
             _ if self.smoke => Settings::default(),
             DRIFT => Settings::default(),
-            JAVA_PRESET => Settings {
+            _ if is_java_preset(name) => Settings {
                 warm_up: None,
                 ..self.durations()
             },
@@ -472,96 +498,4 @@ fn write_text(file: &Path, text: &str) -> Result<(), String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::presets::PRESETS;
-
-    #[test]
-    fn every_preset_is_on_the_page_those_of_partitions_in_their_chart() {
-        for name in PRESETS.iter().map(|it| it.name) {
-            let is_run = SCHEDULE.iter().any(|it| it.0 == name) || name == CORES;
-            assert!(is_run || name.starts_with("partitions-"), "{name}");
-        }
-    }
-
-    #[derive(clap::Parser)]
-    struct Line {
-        #[command(flatten)]
-        results: ResultsArguments,
-    }
-
-    fn parsed(flags: &str) -> ResultsArguments {
-        let words = ["results"].into_iter().chain(flags.split_whitespace());
-        <Line as clap::Parser>::parse_from(words).results
-    }
-
-    #[test]
-    fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
-        let results = parsed("");
-        let mut without = Vec::new();
-
-        for (name, _) in SCHEDULE {
-            let settings = results.settings(name).unwrap();
-
-            assert!(settings.seconds >= Some(60.0), "{name}");
-            if !settings.plan(([127, 0, 0, 1], 1).into(), "t").expires() {
-                without.push(name);
-            }
-        }
-
-        let readers = ["fetch-1", "fetch-3", "backlog"];
-        let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
-        assert_eq!(without, [readers, large].concat());
-    }
-
-    #[test]
-    fn each_size_applies_only_to_its_own_presets() {
-        let results = parsed("--seconds 9 --drift-seconds 2m --fill 1k --backlog 2k");
-        let sizes = |name| {
-            let it = results.settings(name).unwrap();
-            (it.seconds, it.fill, it.backlog)
-        };
-
-        assert_eq!(sizes(PICTURED), (Some(9.0), None, None));
-        assert_eq!(sizes(DRIFT), (Some(120.0), None, None));
-        assert_eq!(sizes("fetch-3"), (Some(9.0), Some(1_024), None));
-        assert_eq!(sizes(BACKLOG), (Some(120.0), None, Some(2_048)));
-    }
-
-    #[test]
-    fn a_broker_that_runs_no_selected_preset_is_not_started() {
-        let started = |flags| page::COLUMNS.map(|it| parsed(flags).takes_part(it));
-
-        assert_eq!(started("--presets drift"), [true, true, false, false]);
-        assert_eq!(
-            started("--presets drift,fetch-3"),
-            [true, true, true, false]
-        );
-        assert_eq!(started("--presets latency-sweep"), [true; 4]);
-    }
-
-    #[test]
-    fn the_table_shows_latency_of_the_presets_that_are_about_it() {
-        let names = SCHEDULE.iter().map(|it| it.0);
-        let is_timed = |name: &&str| {
-            let preset = Preset::named(name).expect("a preset");
-            is_about_latency(&preset.settings(false))
-        };
-        let timed: Vec<&str> = names.filter(is_timed).collect();
-
-        let expected = [
-            "steady-2m",
-            "steady-1m",
-            "one-in-flight",
-            "end-to-end",
-            "open-50k",
-            "open-50k-batched",
-            "unbatched-1",
-            "unbatched",
-            "unbatched-4k",
-            "connections-1k",
-            "connections-10k",
-        ];
-        assert_eq!(timed, expected);
-    }
-}
+mod tests;

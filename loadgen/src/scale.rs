@@ -92,7 +92,8 @@ impl ScalingRun<'_> {
                 let name = format!("partitions-{partitions}");
                 let report = target.run(&name, &settings)?;
                 output.show(&report.table());
-                if let Some(rate) = report.main_side().and_then(|it| it.records_per_second) {
+                let side = report.main_side().filter(|_| report.overload().is_none());
+                if let Some(rate) = side.and_then(|it| it.records_per_second) {
                     curve.push((*partitions, rate));
                 }
             }
@@ -113,7 +114,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Flattens the curves into points, by broker and step. Failed runs have no point.
+    /// Flattens the curves into points, by broker and step. Failed and overloaded runs have none.
     pub fn of(curves: &[Curve]) -> Vec<Self> {
         let of_one = |(name, curve): &Curve| {
             let best = best(curve);

@@ -345,7 +345,7 @@ mod tests {
         let svg = std::fs::read_to_string(folder.join("run-latency.svg")).unwrap();
         let png = std::fs::read(folder.join("run-throughput.png")).unwrap();
         assert!(svg.contains("99.9%") && svg.contains("kafka"), "{svg}");
-        let about = "one producer, 6 partitions, 100-byte records, 64 KiB batches";
+        let about = "6 partitions, 100-byte records, 64 KiB batches";
         assert!(svg.contains(about) && svg.contains(" UTC"), "{svg}");
         assert!(!svg.contains("liar"), "{svg}");
         assert_eq!(&png[1..4], b"PNG");

@@ -4,6 +4,7 @@
 //! rerunning a preset changes only its own rows.
 
 mod front;
+mod table;
 
 use std::fmt::Write;
 use std::fs;
@@ -16,7 +17,7 @@ use thalweg_base::ByteCount;
 use super::{BACKLOG, CORES, DRIFT, PICTURED, SCALING, SCHEDULE, SWEEP, is_about_latency};
 use crate::broker_spec::{RELAXED, THALWEG};
 use crate::comparison::{self, BrokerRuns, Comparison, Figure, Spread, short};
-use crate::java::JAVA_PRESET;
+use crate::java::{JAVA_PRESET, is_java_preset};
 use crate::limits::{Baseline, FloorKind};
 use crate::perf_tools::APACHE_TOOLS;
 use crate::plot::{Formats, OverTime};
@@ -25,7 +26,7 @@ use crate::process::Machine;
 use crate::report::{Report, with_shared_cores};
 use crate::settings::{Kind, Settings};
 
-pub use front::update_readme;
+pub use front::{headline_presets, update_readme};
 
 /// The brokers that have a column.
 pub const COLUMNS: [&str; 4] = [THALWEG, RELAXED, "kafka", "kafka-flushed"];
@@ -39,7 +40,8 @@ const HEAD: &str = "\
 Written by `loadgen results` from each preset's `.json`, which has every run. The brokers of a
 preset run in the same minutes on the same machine, so compare their ratios: each is taken within a
 round. Figures and ratios are given as median [minimum .. maximum] of the rounds. Kafka is warmed up
-first. A broker has no figures if one of its runs failed, for example by losing records.
+with each load. A broker has no figures if one of its runs failed, for example by losing records,
+and no latencies or ratios if one missed its rate. Each preset's section has its warnings.
 
 Machine, date, commit and command:
 
@@ -99,13 +101,19 @@ pub fn compose(directory: &Path) -> Result<String, String> {
     let scaling = read(&directory.join(format!("{SCALING}.txt")))?;
     let mut out = HEAD.to_string();
     write_sessions(results.iter().chain(&cores), &mut out);
-    out.push_str(
-        "| preset | | Thalweg | Kafka | Thalweg / Kafka | Kafka, flushed | Thalweg / it \
-         | Thalweg, relaxed | it / Kafka |\n|---|---|---|---|---|---|---|---|---|\n",
-    );
-    for result in &results {
-        result.write_rows(&mut out);
-    }
+    let head = [
+        "preset",
+        "",
+        "Thalweg",
+        "Kafka",
+        "Thalweg / Kafka",
+        "Kafka, flushed",
+        "Thalweg / it",
+        "Thalweg, relaxed",
+        "it / Kafka",
+    ];
+    let rows: Vec<_> = results.iter().flat_map(PresetResults::rows).collect();
+    table::write(&head, &rows, 2, &mut out);
     out.push('\n');
     for result in &results {
         result.write(directory, &mut out);
@@ -328,7 +336,7 @@ impl PresetResults {
 
     /// Writes each run's intervals, for the presets whose result is their course over time.
     fn write_intervals(&self, out: &mut String) {
-        if ![JAVA_PRESET, DRIFT].contains(&self.preset.name) {
+        if !is_java_preset(self.preset.name) && self.preset.name != DRIFT {
             return;
         }
         for report in self
@@ -359,20 +367,33 @@ impl PresetResults {
         let over_time = [BEST_P99, WORST_P99];
         let main = match self.preset.name {
             JAVA_PRESET => [&publish[..], &over_time, &[JAVA_REQUEST, JAVA_GC]].concat(),
+            name if name.starts_with("pipeline") => vec![
+                END_TO_END_P99,
+                END_TO_END_P50,
+                PUBLISH_P99,
+                PUBLISH_P50,
+                BROKER_CORES,
+            ],
             DRIFT => [&publish[..], &over_time, &[P99_STEP, RESIDENT, GROWTH]].concat(),
             BACKLOG => vec![MEGABYTES, ALONE_P99, PUBLISH_P99, P99_RISE],
             _ if self.is_about_latency() => [&[P50, P99, P99_9, MAX][..], &over_time].concat(),
-            _ => vec![RECORDS, MEGABYTES, OF_FLUSHED],
+            _ => vec![RECORDS, PRODUCERS, MEGABYTES, OF_FLUSHED],
         };
         let rate = match self.session.settings.rate {
             Some(_) => vec![PRODUCED, DISK_BYTES],
             None if self.is_about_latency() => vec![RECORDS],
             None => Vec::new(),
         };
-        [main, rate, vec![BROKER_CPU, READ_BYTES, EXPIRED]].concat()
+        [
+            main,
+            rate,
+            vec![BROKER_CPU, READ_BYTES, EXPIRED, WARM_UP, COMPILER],
+        ]
+        .concat()
     }
 
-    fn write_rows(&self, out: &mut String) {
+    fn rows(&self) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
         for (at, figure) in self.figures().iter().enumerate() {
             let name = if at == 0 { self.preset.name } else { "" };
             let value = |broker| match self.comparison.overload(broker, *figure) {
@@ -387,29 +408,27 @@ impl PresetResults {
                 None => "-".to_string(),
             };
             let [thalweg, relaxed, kafka, flushed] = COLUMNS;
-            let _ = writeln!(
-                out,
-                "| {name} | {} | {} | {} | {} | {} | {} | {} | {} |",
-                figure.name,
+            rows.push(vec![
+                name.to_owned(),
+                figure.name.to_owned(),
                 value(thalweg),
                 value(kafka),
                 ratio([thalweg, kafka]),
                 value(flushed),
                 ratio([thalweg, flushed]),
                 value(relaxed),
-                ratio([relaxed, kafka])
-            );
+                ratio([relaxed, kafka]),
+            ]);
         }
         let baseline = self.comparison.machine();
         if !baseline.floors.is_empty() {
             let [flushed, relaxed] = [FloorKind::Overwritten, FloorKind::PageCache]
                 .map(|kind| cell(baseline.floor(kind, |it| it.p99)));
             let name = "p99 us of a bare writer of that durability";
-            let _ = writeln!(
-                out,
-                "|  | {name} | {flushed} | - | - | - | - | {relaxed} | - |"
-            );
+            let row = ["", name, &flushed, "-", "-", "-", "-", &relaxed, "-"];
+            rows.push(row.map(str::to_owned).to_vec());
         }
+        rows
     }
 }
 

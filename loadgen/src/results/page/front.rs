@@ -4,81 +4,72 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use super::{PICTURE, PICTURED, SWEEP, Session, session};
+use super::{PICTURE, SWEEP, Session, session, table};
 use crate::broker_spec::{RELAXED, THALWEG};
-use crate::comparison::{Comparison, Figure, P99, PRODUCED, RECORDS};
-use crate::report::with_shared_cores;
+use crate::comparison::{BROKER_CORES, Comparison, Figure, P99, RECORDS, Spread};
+use crate::report::{Overload, with_shared_cores};
 
 /// The start of the table's first line. The table ends before the first line that is no row.
 const HEAD: &str = "| | Thalweg |";
-const HEAD_REST: &str = "Thalweg, relaxed | Kafka |";
+const TITLES: [&str; 4] = ["", "Thalweg", "Thalweg, relaxed", "Kafka"];
 const BROKERS: [&str; 3] = [THALWEG, RELAXED, "kafka"];
 /// The start of the paragraph after the table, which is one line.
 const CAPTION: &str = "Measured: ";
+/// The mark of a cell whose runs have warnings.
+const MARK: &str = "†";
 
 struct Row {
     about: &'static str,
     preset: &'static str,
-    figure: Figure,
-    unit: Unit,
+    /// The figures of each cell.
+    figures: &'static [(Figure, Unit)],
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Unit {
     PerSecond,
     Microseconds,
+    /// A number that is not scaled, and the text after it.
+    Plain(&'static str),
 }
 
-const ROWS: [Row; 8] = [
+const LATENCY_AND_CORES: &[(Figure, Unit)] = &[
+    (P99, Unit::Microseconds),
+    (BROKER_CORES, Unit::Plain("cores")),
+];
+
+const ROWS: &[Row] = &[
     Row {
-        about: "produce, 64 KiB batches: records/s",
+        about: "5,000 records/s: end-to-end p99, CPU",
+        preset: "pipeline-5k",
+        figures: LATENCY_AND_CORES,
+    },
+    Row {
+        about: "50,000 records/s: end-to-end p99, CPU",
+        preset: "pipeline",
+        figures: LATENCY_AND_CORES,
+    },
+    Row {
+        about: "200,000 records/s: end-to-end p99, CPU",
+        preset: "pipeline-200k",
+        figures: LATENCY_AND_CORES,
+    },
+    Row {
+        about: "50,000 records/s by Apache's Java client: end-to-end p99, CPU",
+        preset: "pipeline-java",
+        figures: LATENCY_AND_CORES,
+    },
+    Row {
+        about: "highest rate with 64 KiB batches: records/s",
         preset: "two-million",
-        figure: RECORDS,
-        unit: Unit::PerSecond,
-    },
-    Row {
-        about: "produce, 1 KiB batches: records/s",
-        preset: "batch-1k",
-        figure: RECORDS,
-        unit: Unit::PerSecond,
-    },
-    Row {
-        about: "1,000 producers of single records: records/s",
-        preset: "unbatched",
-        figure: RECORDS,
-        unit: Unit::PerSecond,
-    },
-    Row {
-        about: "produce to 140,000 partitions with readers, 170 bytes: records/s",
-        preset: "linkedin-peak",
-        figure: PRODUCED,
-        unit: Unit::PerSecond,
-    },
-    Row {
-        about: "consume a backlog, three consumers: records/s",
-        preset: "fetch-3",
-        figure: RECORDS,
-        unit: Unit::PerSecond,
-    },
-    Row {
-        about: "acknowledgement at 1 M records/s, 1 ms of linger: p99",
-        preset: "steady-1m",
-        figure: P99,
-        unit: Unit::Microseconds,
-    },
-    Row {
-        about: "acknowledgement at 2 M records/s, 1 ms of linger: p99",
-        preset: PICTURED,
-        figure: P99,
-        unit: Unit::Microseconds,
-    },
-    Row {
-        about: "producer to consumer, one in flight: p99",
-        preset: "end-to-end",
-        figure: P99,
-        unit: Unit::Microseconds,
+        figures: &[(RECORDS, Unit::PerSecond)],
     },
 ];
+
+/// Returns the presets of the table's rows.
+pub fn headline_presets() -> impl Iterator<Item = &'static str> {
+    ROWS.iter().map(|it| it.preset)
+}
 
 /// Returns `readme` with its first table regenerated from the runs in `directory`, and adds the
 /// chart of latency over time, or else the sweep's, if it is missing. Presets that were never run
@@ -116,48 +107,82 @@ pub fn update_readme(readme: &str, directory: &Path) -> Result<String, String> {
 }
 
 fn write_table(directory: &Path, out: &mut String) -> Result<(), String> {
-    let _ = writeln!(out, "{HEAD} {HEAD_REST}\n|---|---|---|---|");
+    let mut rows = Vec::new();
     let mut sessions = Vec::new();
-    for row in &ROWS {
-        let Some(session) = session(directory, row.preset)? else {
-            continue;
-        };
-        let _ = writeln!(out, "| {} | {} |", row.about, row.cells(&session));
-        sessions.push(session);
+    for row in ROWS {
+        if let Some(session) = session(directory, row.preset)? {
+            rows.push(row.cells(&session));
+            sessions.push(session);
+        }
     }
     if sessions.is_empty() {
         return Err(format!("{} has no run for the README", directory.display()));
     }
-    let _ = writeln!(out, "\n{CAPTION}{}.", conditions(&sessions));
+    // Thalweg's column always stays, because the next update finds the table by it.
+    table::write(&TITLES, &rows, 2, out);
+    let _ = write!(out, "\n{CAPTION}{}.", conditions(&sessions));
+    if rows.iter().flatten().any(|it| it.ends_with(MARK)) {
+        let _ = write!(
+            out,
+            " {MARK} These runs have [warnings](loadgen/results/README.md)."
+        );
+    }
+    out.push('\n');
     Ok(())
 }
 
 impl Row {
-    fn cells(&self, session: &Session) -> String {
-        let comparison = Comparison::new(session.brokers(), session.baseline());
-        BROKERS.map(|it| self.cell(&comparison, it)).join(" | ")
+    fn cells(&self, session: &Session) -> Vec<String> {
+        let mut cells = vec![self.about.to_owned()];
+        cells.extend(BROKERS.map(|it| self.cell(session, it)));
+        cells
     }
 
-    /// Formats a broker's median, or a dash if the broker did not take part.
-    fn cell(&self, comparison: &Comparison, broker: &str) -> String {
-        if let Some(overload) = comparison.overload(broker, self.figure) {
+    /// Formats a broker's figures, or a dash if the broker did not take part.
+    fn cell(&self, session: &Session, broker: &str) -> String {
+        let reports = || session.reports.iter().filter(|it| it.broker_name == broker);
+        let prefix = format!("{broker}: ");
+        let has_error = session.troubles.iter().any(|it| it.starts_with(&prefix));
+        if has_error || reports().any(|it| !it.is_valid()) {
+            return "a run failed".to_owned();
+        }
+        if let Some(overload) = Overload::among(reports()) {
             return overload.to_string();
         }
-        let values = comparison.values(broker, self.figure);
-        values.map_or("-".to_owned(), |it| self.unit.format(it.median))
+        let comparison = Comparison::new(session.brokers(), session.baseline());
+        let text = |&(figure, unit): &(Figure, Unit)| {
+            Some(unit.format(comparison.values(broker, figure)?))
+        };
+        let texts: Vec<String> = self.figures.iter().filter_map(text).collect();
+        if texts.is_empty() {
+            "-".to_owned()
+        } else if reports().all(|it| it.warnings().is_empty()) {
+            texts.join(", ")
+        } else {
+            format!("{} {MARK}", texts.join(", "))
+        }
     }
 }
 
 impl Unit {
-    /// Formats a value with about three significant digits.
-    fn format(self, value: f64) -> String {
-        let (value, suffix) = match self {
-            Self::PerSecond if value >= 1e6 => (value / 1e6, "M"),
-            Self::PerSecond => (value / 1e3, "k"),
-            Self::Microseconds => (value / 1e3, "ms"),
+    /// Formats the median with about three significant digits, and the range if the rounds differ.
+    fn format(self, spread: Spread) -> String {
+        let (divisor, suffix) = match self {
+            Self::PerSecond if spread.median >= 1e6 => (1e6, "M"),
+            Self::PerSecond => (1e3, "k"),
+            Self::Microseconds => (1e3, "ms"),
+            Self::Plain(suffix) => (1.0, suffix),
         };
-        let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
-        format!("{value:.decimals$} {suffix}")
+        let [min, median, max] = [spread.min, spread.median, spread.max].map(|it| {
+            let value = it / divisor;
+            let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+            format!("{value:.decimals$}")
+        });
+        if min == max {
+            format!("{median} {suffix}")
+        } else {
+            format!("{median} {suffix} ({min} to {max})")
+        }
     }
 }
 
@@ -213,8 +238,8 @@ mod tests {
 
     #[test]
     fn rates_have_up_to_three_significant_digits() {
-        let texts =
-            [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0].map(|it| Unit::PerSecond.format(it));
+        let texts = [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0]
+            .map(|it| Unit::PerSecond.format(Spread::of(vec![it]).unwrap()));
         assert_eq!(texts, ["10.2 M", "2.78 M", "184 k", "15.7 k"]);
     }
 }

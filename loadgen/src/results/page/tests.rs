@@ -17,13 +17,16 @@ impl Scratch {
         Self(folder)
     }
 
-    /// Copies a preset's JSON into the directory, after applying `change`. `tests/runs` has inputs
-    /// with three rounds, which a new publication must not change. The others are published runs.
+    /// Copies a preset's JSON from `tests/runs` into the directory, after applying `change`.
     fn add(&self, preset: &str, change: impl FnOnce(&mut serde_json::Value)) {
+        self.add_as(preset, preset, change);
+    }
+
+    /// Does the same as `add`, but stores the runs of `source` as those of `preset`.
+    fn add_as(&self, source: &str, preset: &str, change: impl FnOnce(&mut serde_json::Value)) {
         let name = format!("{preset}.json");
-        let text = fs::read_to_string(committed().join("../tests/runs").join(&name))
-            .or_else(|_| fs::read_to_string(committed().join(&name)))
-            .unwrap();
+        let file = committed().join(format!("../tests/runs/{source}.json"));
+        let text = fs::read_to_string(file).unwrap();
         let mut json = serde_json::from_str(&text).unwrap();
         change(&mut json);
         fs::write(self.0.join(name), json.to_string()).unwrap();
@@ -55,20 +58,20 @@ fn the_committed_page_is_what_the_committed_runs_say() {
 }
 
 #[test]
-fn every_committed_round_has_lasted_a_minute() {
+fn every_committed_round_has_lasted_half_a_minute() {
     let names = SCHEDULE
         .iter()
         .map(|it| it.0)
         .chain([CORES, SCALING, SWEEP]);
-    // A round of `backlog` ends when its group has caught up.
-    let names = names.filter(|it| *it != BACKLOG);
+    // A round of these ends when its consumers have read everything.
+    let names = names.filter(|it| ![BACKLOG, "replay"].contains(it));
 
     let sessions = names.filter_map(|it| session(&committed(), it).unwrap());
     let reports: Vec<Report> = sessions.flat_map(|it| it.reports).collect();
 
     assert!(!reports.is_empty());
     for Report { name, seconds, .. } in reports {
-        assert!(seconds.round() >= 60.0, "{name}: {seconds} s");
+        assert!(seconds.round() >= 30.0, "{name}: {seconds} s");
     }
 }
 
@@ -85,7 +88,6 @@ fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
         SCALING,
     ] {
         let Some(session) = session(&committed(), name).unwrap() else {
-            assert_ne!(name, "two-million", "this preset is always published");
             continue;
         };
         let loopback_gb_s = session.baseline().marks.loopback_mb_s / 1e3;
@@ -175,9 +177,7 @@ fn a_failed_run_is_shown_and_its_broker_has_no_figures() {
 
     let page = compose(&scratch.0).unwrap();
 
-    let row = page.lines().find(|it| it.starts_with("| bulk | records/s"));
-    let row = row.unwrap();
-    assert!(row.ends_with("| - | - | - | - | - | - |"), "{row}");
+    assert!(page.contains("| preset | | Thalweg |\n"), "{page}");
     assert!(page.contains("lost 7, duplicated 0"), "{page}");
     assert!(
         page.contains("A run failed: kafka: nobody answers"),
@@ -231,8 +231,10 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_the_page() {
 #[test]
 fn the_readme_names_the_conditions_of_all_its_rows() {
     let scratch = Scratch::new("page-conditions");
-    scratch.add("two-million", |json| json["date"] = "2026-01-01".into());
-    scratch.add("batch-1k", |json| {
+    scratch.add_as("bulk", "two-million", |json| {
+        json["date"] = "2026-01-01".into()
+    });
+    scratch.add_as("bulk", "pipeline", |json| {
         json["date"] = "2026-02-02".into();
         json["reports"][0]["shared_cores"] = "on shared cores".into();
     });
@@ -246,7 +248,7 @@ fn the_readme_names_the_conditions_of_all_its_rows() {
 #[test]
 fn the_readme_gets_the_sweeps_chart_once_and_only_if_it_exists() {
     let scratch = Scratch::new("page-chart");
-    scratch.add("two-million", |_| {});
+    scratch.add_as("bulk", "two-million", |_| {});
 
     let without = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
     fs::write(scratch.0.join("latency-sweep.svg"), "").unwrap();
@@ -269,9 +271,11 @@ fn the_committed_picture_is_what_the_committed_runs_say() {
 #[test]
 fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     let scratch = Scratch::new("page-floor");
-    scratch.add("open-50k", |json| {
+    scratch.add_as("one-in-flight", PICTURED, |json| {
         for report in json["reports"].as_array_mut().unwrap() {
             report["name"] = PICTURED.into();
+            report["produced"]["latency_us"]["p50"] = 100.into();
+            report["produced"]["latency_us"]["p99"] = 1_000.into();
             report["timeline"] = serde_json::json!({ "p99_us": [[1, 9], [2, 9]], "intervals": [] });
         }
         json["reports"][0]["disk_was_busy"] = true.into();
@@ -282,11 +286,14 @@ fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
                 "kind": kind, "megabytes_per_second": 1, "seconds": 1, "latency_us": latency_us
             })
         };
-        let floors = [("overwritten", 700), ("overwritten", 900), ("fresh", 3_000)];
+        let floors = [
+            ("overwritten", 700),
+            ("overwritten", 900),
+            ("overwritten", 3_000),
+        ];
         json["limits"]["floors"] = floors.map(floor).to_vec().into();
     });
-    let [from, to] = ["open-50k", PICTURED].map(|it| scratch.0.join(format!("{it}.json")));
-    fs::rename(from, to).unwrap();
+    scratch.add_as("bulk", "two-million", |_| {});
     let before = "![latency by offered rate](loadgen/results/latency-sweep.svg)\n| | Thalweg |\n";
 
     draw_picture(&scratch.0, &scratch.0).unwrap();
@@ -294,11 +301,74 @@ fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     let readme = update_readme(before, &scratch.0).unwrap();
 
     assert!(page.contains("durability | 800 [700 .. 900] |"), "{page}");
-    assert!(page.contains("not idle for thalweg in round 1"), "{page}");
+    assert!(page.contains("the disk was not idle"), "{page}");
     assert!(readme.starts_with("![latency over time]"), "{readme}");
     assert_eq!(readme.matches(".svg").count(), 1, "{readme}");
     assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
     let picture = fs::read_to_string(scratch.0.join(PICTURE)).unwrap();
-    assert!(picture.contains("Thalweg, relaxed") && picture.contains("a bare flushed writer"));
+    assert!(picture.contains("Thalweg") && picture.contains("a bare flushed writer"));
     assert!(picture.contains("fill=\"#FFFFFF\" ") && picture.contains("[fill=\"#FFFFFF\"]"));
+}
+
+/// Returns the README and the page for three rounds of `pipeline`. `change` gets Kafka's last.
+fn pipeline(name: &str, change: impl FnOnce(&mut serde_json::Value)) -> (String, String) {
+    let scratch = Scratch::new(name);
+    scratch.add("bulk", |_| {});
+    scratch.add_as("one-in-flight", "pipeline", |json| {
+        let mut reports = Vec::new();
+        for (broker, factor) in [(THALWEG, 1), ("kafka", 2)] {
+            for p99 in [12_000, 9_000, 10_000] {
+                let mut report = json["reports"][0].clone();
+                report["broker_name"] = broker.into();
+                report["consumed"] = report["produced"].clone();
+                report["consumed"]["latency_us"]["p99"] = (factor * p99).into();
+                report["broker"]["cpu_cores"] = factor.into();
+                reports.push(report);
+            }
+        }
+        change(&mut reports[5]);
+        json["reports"] = reports.into();
+    });
+    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
+    assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
+    (readme, compose(&scratch.0).unwrap())
+}
+
+#[test]
+fn the_pipeline_leads_with_medians_and_ranges_and_without_empty_columns() {
+    let (readme, page) = pipeline("page-pipeline", |_| {});
+
+    let cells = "| 10.0 ms (9.00 to 12.0), 1.00 cores | 20.0 ms (18.0 to 24.0), 2.00 cores |\n";
+    assert!(readme.starts_with("| | Thalweg | Kafka |\n"), "{readme}");
+    assert!(readme.contains(cells), "{readme}");
+    assert!(page.contains("---|\n| pipeline | end-to-end p99"), "{page}");
+}
+
+#[test]
+fn an_overloaded_broker_has_no_latency_and_no_ratio_in_readme_and_page() {
+    let (readme, page) = pipeline("page-overload", |it| it["rate_kept"] = 0.23.into());
+
+    let cell = "| overloaded, kept 23 % in 1 of 3 rounds |";
+    assert!(readme.contains(cell), "{readme}");
+    assert!(page.contains(&format!("12,000] {cell} - |")), "{page}");
+}
+
+#[test]
+fn steal_time_is_marked_in_the_readme_and_explained_on_the_page() {
+    let (readme, page) = pipeline("page-steal", |it| {
+        it["conditions"]["steal_share"] = 0.1.into()
+    });
+
+    assert!(
+        readme.contains("1.00 cores |") && readme.contains("2.00 cores † |"),
+        "{readme}"
+    );
+    assert!(page.contains("10 % of CPU time was steal time"), "{page}");
+}
+
+#[test]
+fn a_broker_with_a_failed_run_keeps_its_column_in_the_readme() {
+    let (readme, _) = pipeline("page-failed", |it| it["ledger"]["holds"] = false.into());
+
+    assert!(readme.contains("| a run failed |"), "{readme}");
 }
