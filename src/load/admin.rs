@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use super::batch::ProducerId;
 use super::error::{check_code, is_retriable_code};
 use super::follow::Brokers;
-use super::records::KeySpread;
-use super::route::{GlobalPartition, Numbering, Route, named};
+use super::route::{GlobalPartition, Leader, Numbering, Route, named};
 use super::sender::connection_config;
 use super::{LoadError, Plan};
 use thalweg_client::admin::{TopicCounts, name_of};
@@ -183,11 +182,7 @@ impl Admin {
 
     /// Builds the route to each partition's leader. A single broker is reached at this connection's
     /// address, regardless of what it advertises.
-    pub(super) fn route(
-        &mut self,
-        plan: &Plan,
-        spread: Option<&KeySpread>,
-    ) -> Result<Route, LoadError> {
+    pub(super) fn route(&mut self, plan: &Plan) -> Result<Route, LoadError> {
         let leaders = self.leaders(plan, 0..plan.topics, |it| it.error_code == 0)?;
         let (led_by, brokers) = (led_by(plan, &leaders).ok_or(NO_LEADER)?, &leaders.brokers);
         let mut ids = led_by.clone();
@@ -204,25 +199,24 @@ impl Admin {
             ids.iter().map(address).collect::<Result<_, _>>()?
         };
         let index = |id: &i32| ids.binary_search(id).unwrap_or(0) as u32;
-        let leader_of: Vec<u32> = led_by.iter().map(index).collect();
-        let numbering = Numbering::of(plan);
-        let route = Route::new(
-            plan.all_producers(),
-            &addresses,
-            &leader_of,
-            spread,
-            numbering,
-        );
+        let led_by = led_by.iter().map(index).collect();
+        let leaders = ids.iter().zip(&addresses);
+        let leaders = leaders.map(|(id, at)| Leader::new(*id, *at)).collect();
         let addresses = if is_alone {
             addresses
         } else {
             let all = brokers.values().map(|it| resolve(&self.connector, it));
             all.collect::<Result<_, _>>()?
         };
-        Ok(route.with_brokers(Brokers {
+        let brokers = Brokers {
             addresses,
             connector: self.connector.clone(),
-        }))
+        };
+        Ok(Route {
+            brokers,
+            leaders,
+            led_by,
+        })
     }
 
     /// Measures the round trip of a Metadata request for all topics, excluding decoding.

@@ -1,47 +1,43 @@
-//! A record batch of stamped records, encoded once and then patched in place for each send.
+//! The records of a full batch, encoded once. Every batch is a stamped copy of the first of them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use super::crc_delta::{CrcDeltas, FieldCrcDeltas, IDENTITY_BYTES, Value};
-use super::records::{SIZES_MAX, draw};
-use super::stamp::{CHECKSUM_BYTES, PATCHED_BYTES, STAMP_BYTES, Stamp};
+use super::batch_pool::BatchContent;
+use super::records::{KEY_BYTES, draw};
+use super::stamp::{STAMP_BYTES, Stamp};
+use super::{Keys, Plan};
 use thalweg_base::crc::crc32c;
 use thalweg_base::random::Random;
-use thalweg_wire::batch::{BatchBuilder, NewRecord};
+use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord};
 
 /// The header size and field offsets of a Kafka record batch (magic 2).
 pub const HEAD_BYTES: usize = 61;
 pub const LENGTH_AT: usize = 8;
 pub const MAGIC_AT: usize = 16;
 pub const CRC_AT: usize = 17;
+#[cfg(test)]
 pub const PRODUCER_AT: usize = 43;
+#[cfg(test)]
 pub const SEQUENCE_AT: usize = 53;
 /// The offset from which the CRC covers the rest of the batch.
 pub const CRC_DATA_AT: usize = 21;
 pub const LAST_DELTA_AT: usize = 23;
 pub const COUNT_AT: usize = 57;
 
-/// The layout shared by a run's batches, with the encoded bytes of the first batch.
+/// The memory for the templates of a run whose values differ in size.
+const TEMPLATES_BYTES_MAX: usize = 16 << 20;
+
 pub struct BatchTemplate {
-    pub records: u32,
+    /// The records, without a batch header.
     bytes: Vec<u8>,
-    /// The byte offsets of the values, by size class. Kept compact because patching visits every
-    /// record of every batch sent.
-    offsets: Vec<Vec<u32>>,
-    crcs: CrcDeltas,
-    sequence_crcs: FieldCrcDeltas,
+    slots: Vec<Slot>,
 }
 
-/// The parameters for generating a batch's records.
-#[derive(Clone, Debug)]
-pub struct BatchSpec {
-    /// The value sizes and their weights.
-    pub sizes: Vec<(usize, u64)>,
-    pub batch_bytes: usize,
-    pub records_max: u32,
-    /// Whether values are compressible text instead of random bytes.
-    pub text: bool,
-    pub seed: u64,
+/// Where a record is in its template.
+struct Slot {
+    /// The offset after the key.
+    key_end: u32,
+    value_at: u32,
+    end: u32,
+    filler_crc: u32,
 }
 
 /// The id and epoch of an idempotent producer, from InitProducerId.
@@ -51,141 +47,109 @@ pub struct ProducerId {
     pub epoch: i16,
 }
 
-/// The stream and batch number that identify a batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BatchId {
-    pub stream: u32,
-    pub number: u64,
-}
-
 impl BatchTemplate {
-    /// Builds a batch with as many records as fit, at least one. The value sizes depend only on the
-    /// seed, not on the keys, which must all have the same length.
-    pub fn new<const N: usize>(
-        spec: &BatchSpec,
-        mut key: impl FnMut(&mut Random) -> Option<[u8; N]>,
-    ) -> Self {
-        let mut random = Random::with_seed(spec.seed);
-        let (mut lengths, mut keys) = (random.fork(1), random.fork(2));
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-        let timestamp = since_1970.map_or(0, |it| it.as_millis() as i64);
-        // A builder cannot remove a record, so `trial` shows first whether it fits.
-        let (mut batch, mut trial) = (BatchBuilder::new(), BatchBuilder::new());
-        let mut values: Vec<Value> = Vec::new();
-        while (values.len() as u32) < spec.records_max.max(1) {
-            let class = draw(&spec.sizes, &mut lengths);
-            let mut value = vec![0; spec.sizes[class].0.max(STAMP_BYTES)];
-            if spec.text {
-                fill_with_words(&mut value, &mut random)
-            } else {
-                random.fill(&mut value)
+    /// Builds the templates of a run, which have the same values. If those differ in size, each
+    /// template starts at another one, so that short batches have all sizes too.
+    pub fn all(plan: &Plan, records_max: u32) -> Vec<Self> {
+        let mut values = values(plan, records_max);
+        let mut templates = vec![Self::of(plan, &values)];
+        if plan.record_bytes.classes().len() > 1 {
+            for _ in 1..(TEMPLATES_BYTES_MAX / templates[0].bytes.len()).min(values.len()) {
+                values.rotate_left(1);
+                templates.push(Self::of(plan, &values));
             }
-            let stamp = Stamp {
-                stream: 0,
-                number: 0,
-                index: values.len() as u32,
-            };
-            stamp.write(&mut value);
-            let key = key(&mut keys);
-            let record = NewRecord {
-                timestamp,
-                key: key.as_ref().map(|it| it.as_slice()),
-                value: Some(&value),
-                headers: &[],
-            };
-            trial.push(record);
-            if trial.size() > spec.batch_bytes && !values.is_empty() {
-                break;
-            }
-            batch.push(record);
-            // The value is followed by one byte, the number of headers.
-            let (at, bytes) = (batch.size() - 1 - value.len(), value.len());
-            values.push(Value { at, bytes, class });
         }
-        Self::finish(batch.build().into(), &values)
+        templates
     }
 
-    /// Precomputes what patching the batch in `bytes` needs.
-    fn finish(bytes: Vec<u8>, values: &[Value]) -> Self {
-        let covered = |it: &Value| Value {
-            at: it.at - CRC_DATA_AT,
-            ..*it
-        };
-        let covered: Vec<Value> = values.iter().map(covered).collect();
-        let crcs = CrcDeltas::new(bytes.len() - CRC_DATA_AT, &covered);
-        let sequence_crcs =
-            FieldCrcDeltas::new(bytes.len() - CRC_DATA_AT, SEQUENCE_AT - CRC_DATA_AT);
-        let mut offsets = vec![Vec::new(); SIZES_MAX];
+    fn of(plan: &Plan, values: &[Vec<u8>]) -> Self {
+        let mut batch = BatchBuilder::new();
+        let mut slots = Vec::new();
         for value in values {
-            offsets[value.class].push(value.at as u32);
+            batch.push(record(plan, value));
+            let end = (batch.size() - HEAD_BYTES) as u32;
+            // The value follows its length, a zigzag varint, and precedes the number of headers.
+            let value_at = end - 1 - value.len() as u32;
+            let length_bytes = (value.len() * 2).ilog2() / 7 + 1;
+            slots.push(Slot {
+                key_end: value_at - length_bytes,
+                value_at,
+                end,
+                filler_crc: crc32c(&value[STAMP_BYTES..]),
+            });
         }
-        Self {
-            records: values.len() as u32,
-            bytes,
-            offsets,
-            crcs,
-            sequence_crcs,
+        let bytes = batch.build()[HEAD_BYTES..].to_vec();
+        Self { bytes, slots }
+    }
+
+    pub fn records(&self) -> u32 {
+        self.slots.len() as u32
+    }
+
+    /// Returns the size of the first `count` records, which is at least 1.
+    pub fn bytes_of(&self, count: u32) -> usize {
+        self.slots[count as usize - 1].end as usize
+    }
+
+    /// Appends the records of `batch` with their stamps.
+    pub fn push_stamped(&self, out: &mut Vec<u8>, batch: BatchContent<'_>) {
+        let from = out.len();
+        out.extend_from_slice(&self.bytes[..self.bytes_of(batch.count)]);
+        let records = &mut out[from..];
+        for (index, slot) in self.slots[..batch.count as usize].iter().enumerate() {
+            let stamp = Stamp {
+                stream: batch.stream,
+                position: batch.first + index as u64,
+                due_us: batch.due_us.get(index).copied().unwrap_or(0),
+            };
+            let value = &mut records[slot.value_at as usize..];
+            value[..STAMP_BYTES].copy_from_slice(&stamp.encode(slot.filler_crc));
         }
     }
 
-    /// Changes the base sequence from that of batch number `old` to that of `new`, and updates the
-    /// CRC. Sequences count records and wrap to 0 after 2^31 - 1.
-    pub fn patch_sequence(&self, bytes: &mut [u8], old: u64, new: u64) {
-        let (old, new) = (self.sequence(old), self.sequence(new));
-        let change = self.sequence_crcs.change((old ^ new).to_be_bytes());
-        bytes[SEQUENCE_AT..COUNT_AT].copy_from_slice(&new.to_be_bytes());
-        xor_crc(bytes, change);
-    }
-
-    pub fn sequence(&self, number: u64) -> u32 {
-        (number * u64::from(self.records) % (1 << 31)) as u32
-    }
-
-    /// Returns the encoded first batch: stream 0, number 0.
-    pub fn bytes(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    /// Restamps the batch in `bytes` from `old` to `new`, updating the checksums incrementally.
-    pub fn patch(&self, bytes: &mut [u8], old: BatchId, new: BatchId) {
-        let difference = old.difference(new);
-        let record_changes = self.crcs.record_changes(difference);
-        for (offsets, record_change) in self.offsets.iter().zip(record_changes) {
-            let mut mask = [0; PATCHED_BYTES];
-            mask[..CHECKSUM_BYTES].copy_from_slice(&record_change.to_be_bytes());
-            mask[CHECKSUM_BYTES..].copy_from_slice(&difference);
-            let mask = u128::from_ne_bytes(mask);
-            for at in offsets {
-                if let Some(stamp) = bytes[*at as usize..].first_chunk_mut::<PATCHED_BYTES>() {
-                    *stamp = (u128::from_ne_bytes(*stamp) ^ mask).to_ne_bytes();
-                }
-            }
+    /// Sets the keys in a copy of the first `count` records.
+    pub fn set_keys(
+        &self,
+        records: &mut [u8],
+        count: u32,
+        mut key: impl FnMut() -> [u8; KEY_BYTES],
+    ) {
+        for slot in &self.slots[..count as usize] {
+            let end = slot.key_end as usize;
+            records[end - KEY_BYTES..end].copy_from_slice(&key());
         }
-        xor_crc(bytes, self.crcs.batch_change(difference));
     }
 }
 
-/// Writes the producer id, epoch and base sequence into a batch, and recomputes its CRC.
-pub fn set_producer(bytes: &mut [u8], producer: ProducerId, sequence: u32) {
-    bytes[PRODUCER_AT..PRODUCER_AT + 8].copy_from_slice(&producer.id.to_be_bytes());
-    bytes[PRODUCER_AT + 8..SEQUENCE_AT].copy_from_slice(&producer.epoch.to_be_bytes());
-    bytes[SEQUENCE_AT..COUNT_AT].copy_from_slice(&sequence.to_be_bytes());
-    let crc = crc32c(&bytes[CRC_DATA_AT..]);
-    bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc.to_be_bytes());
-}
-
-fn xor_crc(bytes: &mut [u8], change: u32) {
-    if let Some(crc) = bytes[CRC_AT..].first_chunk_mut::<4>() {
-        *crc = (u32::from_be_bytes(*crc) ^ change).to_be_bytes();
+/// Generates as many values as fit in a batch, and at least one.
+fn values(plan: &Plan, records_max: u32) -> Vec<Vec<u8>> {
+    let sizes = plan.record_bytes.classes();
+    let mut random = Random::with_seed(plan.seed);
+    let mut lengths = random.fork(1);
+    let mut batch = BatchBuilder::new();
+    let mut values = Vec::new();
+    while (values.len() as u32) < records_max.max(1) {
+        let mut value = vec![0; sizes[draw(&sizes, &mut lengths)].0.max(STAMP_BYTES)];
+        if plan.compression == Codec::None {
+            random.fill(&mut value);
+        } else {
+            fill_with_words(&mut value, &mut random);
+        }
+        batch.push(record(plan, &value));
+        if batch.size() > plan.batch_bytes.as_usize() && !values.is_empty() {
+            break;
+        }
+        values.push(value);
     }
+    values
 }
 
-impl BatchId {
-    fn difference(self, other: Self) -> [u8; IDENTITY_BYTES] {
-        let mut difference = [0; IDENTITY_BYTES];
-        difference[..4].copy_from_slice(&(self.stream ^ other.stream).to_be_bytes());
-        difference[4..].copy_from_slice(&(self.number ^ other.number).to_be_bytes());
-        difference
+fn record<'a>(plan: &Plan, value: &'a [u8]) -> NewRecord<'a> {
+    NewRecord {
+        timestamp: 0,
+        key: (plan.keys != Keys::None).then_some(&[0; KEY_BYTES]),
+        value: Some(value),
+        headers: &[],
     }
 }
 

@@ -1,10 +1,11 @@
-//! The released entry points, which pass the process-wide identity to those that take one.
+//! The released entry points. They send fixed batches, and most use the process-wide identity.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::admin::Admin;
-use super::{LoadError, Observer, Outcome, Plan, WindowScope, run_as};
+use super::{Batching, LoadError, Observer, Options, Outcome, Plan, WindowScope, run_with};
+use thalweg_client::Connector;
 use thalweg_client::compat::installed;
 
 /// Runs `plan` with the installed `ClientSecurity`, and verifies the records. An error means that
@@ -21,6 +22,21 @@ pub fn run_with_scope(
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     run_as(plan, scope, &installed(), observer)
+}
+
+/// Runs `plan` like `run_with`, with `Batching::Fixed`.
+pub fn run_as(
+    plan: &Plan,
+    scope: WindowScope,
+    connector: &Connector,
+    observer: &mut dyn Observer,
+) -> Result<Outcome, LoadError> {
+    let options = Options {
+        batching: Batching::Fixed,
+        scope,
+        replays: false,
+    };
+    run_with(plan, options, connector, observer)
 }
 
 impl Admin {

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use super::LoadError;
 use super::consumer_group::ConsumerGroup;
 use super::encoding::Encoding;
 use super::error::check_code;
+use super::fetch_session::Session;
 use super::follow::{connect_leader, should_retry};
 use super::frame::{push_header, set_length};
 use super::ledger::ReadHistory;
@@ -20,7 +20,9 @@ use super::responses::{Depth, Frame};
 use super::route::{Leader, Numbering, Route};
 use super::sender::Job;
 use super::sink::Sink;
+use super::{Batching, LoadError};
 use thalweg_client::Stream;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::Codec;
 
 const FETCH: i16 = 1;
@@ -155,7 +157,7 @@ pub struct Consumer<'a> {
     window: usize,
     member: Option<MemberHandle<'a>>,
     numbering: Numbering,
-    /// The fetch session, used when there are too many partitions to list in one Fetch.
+    /// The fetch session, used as by Java's consumer, or if one Fetch cannot list all partitions.
     session: Option<Session>,
     /// The partitions of each upcoming request, as indices into the sink's cursors.
     groups: VecDeque<Vec<usize>>,
@@ -182,9 +184,10 @@ impl<'a> Consumer<'a> {
             stream,
             sink: Sink::new(job, assignment.partitions),
             to_the_end: assignment.to_the_end,
-            // A compressed batch must be decompressed to find its stream.
+            // A compressed batch must be decompressed to find its stream, and an open loop needs
+            // the due time of every record.
             depth: match job.plan.compression {
-                Codec::None => assignment.depth,
+                Codec::None if job.rate.is_none() => assignment.depth,
                 _ => Depth::Whole,
             },
             window: assignment.window as usize,
@@ -201,7 +204,8 @@ impl<'a> Consumer<'a> {
     /// Divides the partitions among the requests of a new connection.
     fn plan_requests(&mut self) {
         let count = self.sink.cursors.len();
-        let has_session = !self.to_the_end && count > REQUEST_PARTITIONS_MAX;
+        let is_like_java = self.job.options.batching == Batching::Java && self.window == 1;
+        let has_session = !self.to_the_end && (is_like_java || count > REQUEST_PARTITIONS_MAX);
         let share = if has_session {
             count
         } else {
@@ -303,6 +307,7 @@ impl<'a> Consumer<'a> {
             let before = self.sink.bytes;
             self.take_reply(at_ns, tally)?;
             self.report_positions(&group);
+            self.report_positions(&self.sink.moved);
             empty_polls = if self.sink.bytes > before {
                 0
             } else {
@@ -338,7 +343,7 @@ impl<'a> Consumer<'a> {
     fn is_draining(&self) -> bool {
         let shared = self.job.shared;
         let until = shared.stopped_ns().saturating_add(DRAIN_TIMEOUT_NS);
-        let reads_on = self.job.schedule.is_some() && !self.to_the_end;
+        let reads_on = self.job.rate.is_some() && !self.to_the_end;
         let more = self.sink.reply_records > 0 || !shared.is_settled();
         reads_on && more && shared.now_ns() < until
     }
@@ -472,7 +477,7 @@ impl<'a> Consumer<'a> {
             return read;
         }
         if tally.reply(now, records, bytes) && records > 0 {
-            if self.job.schedule.is_some() {
+            if self.job.rate.is_some() {
                 self.sink.latencies(now, tally);
             } else if sent_ns < self.job.shared.stopped_ns() {
                 tally.latency(now - sent_ns, records);
@@ -486,75 +491,24 @@ impl<'a> Consumer<'a> {
         let frame = Frame::begin(&mut self.reader, self.job.encoding);
         let frame = frame.map_err(LoadError::socket("awaiting a fetch"))?;
         let (code, session) = frame.fetched(self.numbering, self.depth, &mut self.sink)?;
-        check_code("Fetch", code)?;
+        // A broker with many consumers evicts sessions. The next fetch then asks for a new one.
+        let is_evicted = self.session.is_some() && code == ErrorCode::FetchSessionIdNotFound as i16;
+        if !is_evicted {
+            check_code("Fetch", code)?;
+        }
         if let Some(current) = &mut self.session {
-            current.on_response(session)?;
+            let opened = current.on_response(if is_evicted { 0 } else { session });
+            // Fewer partitions can do without a session.
+            if self.sink.cursors.len() > REQUEST_PARTITIONS_MAX {
+                opened?;
+            }
         }
         check_code("Fetch", self.sink.refused.take().unwrap_or(0))
-    }
-}
-
-/// An incremental fetch session (KIP-227). The first request lists every partition, later ones only
-/// those whose fetch offset changed.
-#[derive(Clone, Copy, Default)]
-struct Session {
-    /// The session id, or 0 if no session is established.
-    id: i32,
-    epoch: i32,
-    refused: u32,
-}
-
-/// Maximum consecutive attempts to open a fetch session. A broker may decline one while a
-/// connection is about to move, or while its session cache is full.
-const SESSION_TRIES: u32 = 20;
-
-impl Session {
-    const NONE: Self = Self {
-        id: 0,
-        epoch: -1,
-        refused: 0,
-    };
-
-    fn on_response(&mut self, id: i32) -> Result<(), LoadError> {
-        if id == 0 {
-            self.refused += 1;
-            (self.id, self.epoch) = (0, 0);
-            return match self.refused {
-                SESSION_TRIES.. => Err(LoadError::Reply("no fetch session for all partitions")),
-                _ => Ok(()),
-            };
-        }
-        (self.id, self.refused) = (id, 0);
-        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        Ok(())
     }
 }
 
 impl PartitionCursor {
     pub fn is_done(&self) -> bool {
         self.next >= self.end
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_declined_fetch_session_is_retried_up_to_the_limit() {
-        let mut session = Session::default();
-        for _ in 1..SESSION_TRIES {
-            session.on_response(0).expect("another try");
-            assert_eq!((session.id, session.epoch), (0, 0));
-        }
-
-        session.on_response(7).expect("it has begun");
-        session.on_response(7).expect("it goes on");
-
-        assert_eq!((session.id, session.epoch), (7, 2));
-        for _ in 1..SESSION_TRIES {
-            session.on_response(0).expect("another try");
-        }
-        assert!(session.on_response(0).is_err());
     }
 }

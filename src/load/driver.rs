@@ -1,6 +1,7 @@
 //! Drives the workers of a run through warm-up, measurement and stop, and notifies the observer.
 
 use std::num::NonZero;
+use std::ops::Range;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
@@ -8,10 +9,10 @@ use super::consumer::{self, Assignment, ConsumerResult, PartitionCursor};
 use super::end_to_end::end_to_end;
 use super::ledger::{Ledger, Verdict};
 use super::measure::{Latencies, Phase, latencies};
-use super::route::Lane;
+use super::producer::{ProducerResult, Worker};
 use super::run::{Observer, Outcome, Tick};
-use super::sender::{Job, ProducerResult};
-use super::{Length, Workload, closed_loop, open_loop};
+use super::sender::Job;
+use super::{Length, LoadError, Workload};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const TICK_EVERY_NS: u64 = 100_000_000;
@@ -20,8 +21,10 @@ const PACE_EVERY: Duration = Duration::from_secs(1);
 /// batches: with 4,000 partitions that took 52 s and three or four batches each, after which it was
 /// forty times as fast.
 const FIRST_BATCHES: u64 = 4;
-/// Maximum extension of the warm-up while waiting for `FIRST_BATCHES`: two minutes.
-const FIRST_BATCHES_MAX_NS: u64 = 120_000_000_000;
+/// Maximum extension of the warm-up while waiting for `FIRST_BATCHES`.
+const FIRST_BATCHES_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long consumers may take to read the records of the warm-up.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The controller of a run's phases: warm-up, measurement and stop.
 pub struct RunDriver<'a> {
@@ -30,6 +33,8 @@ pub struct RunDriver<'a> {
     pub outcome: Outcome,
     /// The latencies recorded since the last entry in `Outcome::pace`.
     paced: Latencies,
+    /// The time of the last progress report.
+    ticked_ns: u64,
 }
 
 impl<'a> RunDriver<'a> {
@@ -43,6 +48,7 @@ impl<'a> RunDriver<'a> {
             measuring_since: Duration::ZERO,
             outcome: Outcome::default(),
             paced: latencies(2),
+            ticked_ns: job.shared.now_ns(),
         }
     }
 
@@ -50,7 +56,7 @@ impl<'a> RunDriver<'a> {
         &mut self,
         cursors: &[PartitionCursor],
         observer: &mut dyn Observer,
-    ) -> (Vec<ProducerResult>, Vec<GroupResult>) {
+    ) -> (ProducerResult, Vec<GroupResult>) {
         let job = self.job;
         thread::scope(|scope| {
             let consumers: Vec<_> = grouped_shares(&job, cursors)
@@ -58,7 +64,7 @@ impl<'a> RunDriver<'a> {
                 .filter(|_| job.plan.workload == Workload::Both)
                 .map(|(group, share)| (group, scope.spawn(move || follow(&job, share))))
                 .collect();
-            let producers = start_producers(scope, job, job.route.lanes());
+            let producers = start_producers(scope, job, 0..job.plan.producers);
             self.run_phases(
                 observer,
                 || {},
@@ -76,15 +82,15 @@ impl<'a> RunDriver<'a> {
         &mut self,
         cursors: &[PartitionCursor],
         observer: &mut dyn Observer,
-    ) -> (Vec<ProducerResult>, Vec<GroupResult>) {
+    ) -> (ProducerResult, Vec<GroupResult>) {
         let job = self.job;
         thread::scope(|scope| {
-            let worker = scope.spawn(move || end_to_end(&job, cursors.to_vec()));
+            let worker = scope.spawn(move || end_to_end(&job, cursors));
             self.run_phases(observer, || {}, || worker.is_finished());
             let ended = worker
                 .join()
-                .unwrap_or_else(|_| (ProducerResult::panicked(), ConsumerResult::panicked()));
-            (vec![ended.0], vec![(0, ended.1)])
+                .unwrap_or_else(|_| (panicked(), ConsumerResult::panicked()));
+            (ended.0, vec![(0, ended.1)])
         })
     }
 
@@ -124,64 +130,55 @@ impl<'a> RunDriver<'a> {
         on_measure: impl Fn(),
         finished: impl Fn() -> bool,
     ) {
-        let shared = self.job.shared;
-        let started = shared.now_ns();
-        let lead_ns = started + self.job.plan.warm_up.as_nanos() as u64;
-        let warm_up_ns = lead_ns + self.job.plan.lead.as_nanos() as u64;
-        let mut last_tick = started;
-        let mut stop_ns = u64::MAX;
-        let mut warming_up = true;
-        loop {
-            let now = shared.now_ns();
-            // Skip this phase if there is no lead time, even though the observer's sampling takes a
-            // moment.
-            if warming_up && now >= lead_ns && lead_ns < warm_up_ns {
-                shared.advance(Phase::Before);
+        let job = self.job;
+        let Job { plan, shared, .. } = job;
+        let after = |time: Duration| shared.now_ns() + time.as_nanos() as u64;
+        let is_over = || finished() || shared.phase() == Phase::Stop;
+        if !plan.warm_up.is_zero() {
+            self.wait(observer, after(plan.warm_up), is_over);
+            self.wait(observer, after(FIRST_BATCHES_TIMEOUT), || {
+                is_over() || is_warm(&job)
+            });
+            if matches!(plan.workload, Workload::Produce | Workload::Both) {
+                shared.advance(Phase::Drain);
+                self.wait(observer, after(DRAIN_TIMEOUT), || {
+                    is_over() || is_drained(&job)
+                });
             }
-            if warming_up && now >= warm_up_ns && self.is_warm(now - warm_up_ns) {
-                warming_up = false;
-                observer.measuring_begins();
-                let since = shared.now_ns();
-                // A worker that failed has stopped the run already.
-                shared.advance(Phase::Measure);
-                on_measure();
-                self.measuring_since = Duration::from_nanos(since);
-                if let Length::Time(time) = self.job.plan.length {
-                    stop_ns = since + time.as_nanos() as u64;
-                }
-            }
-            if now >= stop_ns || finished() || shared.phase() == Phase::Stop {
-                break;
-            }
-            if now - last_tick >= TICK_EVERY_NS {
-                last_tick = now;
-                self.tick(observer, now);
-            }
-            let next_ns = if now < warm_up_ns {
-                warm_up_ns
-            } else {
-                stop_ns
-            };
-            let until_next = Duration::from_nanos(next_ns.saturating_sub(now));
-            thread::sleep(until_next.min(POLL_INTERVAL));
         }
+        if !plan.lead.is_zero() {
+            shared.advance(Phase::Before);
+            self.wait(observer, after(plan.lead), is_over);
+        }
+        observer.measuring_begins();
+        self.measuring_since = Duration::from_nanos(shared.now_ns());
+        // A worker that failed has stopped the run already.
+        shared.advance(Phase::Measure);
+        on_measure();
+        let stop_ns = match plan.length {
+            Length::Time(time) => after(time),
+            Length::Records(_) => u64::MAX,
+        };
+        self.wait(observer, stop_ns, is_over);
         shared.enter(Phase::Stop);
         let elapsed = Duration::from_nanos(shared.now_ns());
         observer.measuring_ends();
         self.outcome.elapsed = elapsed.saturating_sub(self.measuring_since);
     }
 
-    /// Returns true if the warm-up may end. A partition's first batches can be a hundred times
-    /// slower than later ones, so a closed-loop warm-up waits for `FIRST_BATCHES` per partition.
-    fn is_warm(&self, waited_ns: u64) -> bool {
-        let (plan, batches) = (self.job.plan, self.job.batches);
-        let is_closed = plan.workload == Workload::Produce && plan.rate.is_none();
-        if !is_closed || plan.warm_up.is_zero() || waited_ns >= FIRST_BATCHES_MAX_NS {
-            return true;
+    /// Reports progress until `until_ns`, or until `is_done` holds.
+    fn wait(&mut self, observer: &mut dyn Observer, until_ns: u64, is_done: impl Fn() -> bool) {
+        loop {
+            let now = self.job.shared.now_ns();
+            if now >= until_ns || is_done() {
+                return;
+            }
+            if now - self.ticked_ns >= TICK_EVERY_NS {
+                self.ticked_ns = now;
+                self.tick(observer, now);
+            }
+            thread::sleep(Duration::from_nanos(until_ns - now).min(POLL_INTERVAL));
         }
-        let partitions = u64::from(plan.topics) * u64::from(plan.partitions);
-        let first = FIRST_BATCHES * partitions * u64::from(batches.records);
-        self.job.shared.produced.records() >= first
     }
 
     /// Records the p99 latency of each second of the measurement.
@@ -236,6 +233,27 @@ impl<'a> RunDriver<'a> {
     }
 }
 
+/// Returns true if the warm-up may end. A partition's first batches can be a hundred times slower
+/// than later ones, so a closed-loop warm-up waits for `FIRST_BATCHES` per partition.
+fn is_warm(job: &Job<'_>) -> bool {
+    let is_closed = job.plan.workload == Workload::Produce && job.rate.is_none();
+    let first = FIRST_BATCHES * job.plan.all_partitions() * u64::from(job.batches.records);
+    !is_closed || job.shared.produced.records() >= first
+}
+
+/// Returns true if no request is in flight, and the tailing groups have read all records. A group
+/// that reads only some partitions is not waited for.
+fn is_drained(job: &Job<'_>) -> bool {
+    let Job { plan, shared, .. } = job;
+    let tailing = match plan.workload {
+        Workload::Both if plan.backlog.0 == 0 => {
+            plan.groups - u32::from(plan.last_group_share < 1.0)
+        }
+        _ => 0,
+    };
+    !shared.is_busy() && shared.consumed.records() >= shared.produced.records() * u64::from(tailing)
+}
+
 /// A group index and the result of one of that group's consumers.
 pub type GroupResult = (u32, ConsumerResult);
 
@@ -257,40 +275,33 @@ fn grouped_shares(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<(u32, Assig
 }
 
 /// The handles of the producer threads.
-pub type ProducerThreads<'scope> = Vec<ScopedJoinHandle<'scope, Vec<ProducerResult>>>;
+pub type ProducerThreads<'scope> = Vec<ScopedJoinHandle<'scope, ProducerResult>>;
 
-/// Starts the open-loop or closed-loop producer threads. Any failure stops the run.
+/// Starts the producers with these `numbers`, on a thread for each core. Any failure stops the run.
 pub fn start_producers<'scope, 'env>(
     scope: &'scope Scope<'scope, 'env>,
     job: Job<'env>,
-    mut lanes: Vec<Lane>,
+    numbers: Range<u32>,
 ) -> ProducerThreads<'scope> {
-    lanes.retain(|it| job.uses(*it));
-    // An open-loop producer sleeps until its next record is due, so each lane needs its own thread.
-    let threads = match job.schedule {
-        Some(_) => lanes.len(),
-        None => thread::available_parallelism().map_or(1, NonZero::get),
+    let threads = thread::available_parallelism().map_or(1, NonZero::get);
+    let start = |first| {
+        let subset = numbers.clone().skip(first).step_by(threads);
+        let busy = job.shared.busy();
+        scope.spawn(move || Worker::with(&job, subset, |worker| worker.run(busy)))
     };
-    let subset = |first| lanes.iter().copied().skip(first).step_by(threads);
-    let subsets = (0..threads.min(lanes.len())).map(|first| subset(first).collect());
-    subsets
-        .map(|subset: Vec<Lane>| scope.spawn(move || produce(&job, &subset)))
-        .collect()
+    (0..threads.min(numbers.len())).map(start).collect()
 }
 
-pub fn join_producers(producing: ProducerThreads<'_>) -> Vec<ProducerResult> {
-    let panicked = |_| vec![ProducerResult::panicked()];
-    let ends = producing.into_iter();
-    ends.flat_map(|it| it.join().unwrap_or_else(panicked))
-        .collect()
+pub fn join_producers(producing: ProducerThreads<'_>) -> ProducerResult {
+    let mut all = ProducerResult::default();
+    for thread in producing {
+        all.absorb(thread.join().unwrap_or_else(|_| panicked()));
+    }
+    all
 }
 
-fn produce(job: &Job<'_>, lanes: &[Lane]) -> Vec<ProducerResult> {
-    let Some(schedule) = job.schedule else {
-        return closed_loop::produce(job, lanes);
-    };
-    let produce = |lane: &Lane| open_loop::produce(job, schedule, *lane);
-    lanes.iter().map(produce).collect()
+fn panicked() -> ProducerResult {
+    ProducerResult::failed(LoadError::Panicked)
 }
 
 /// Runs one consumer that tails its partitions. A failure stops the run.

@@ -2,7 +2,7 @@
 //!
 //! A producer resends unacknowledged batches in the same order with the same sequence numbers, so
 //! that brokers can deduplicate them. If the partitions of one connection end up with several
-//! leaders, its producer or consumer is split into one per leader.
+//! leaders, its consumer is split into one per leader.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,18 +10,18 @@ use std::thread;
 use std::time::Duration;
 
 use super::admin::{Admin, NO_LEADER, REQUEST_TIMEOUT, RETRY, resolve};
-use super::records::KeySpread;
-use super::route::{GlobalPartition, Lane, Numbering, Route};
+use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT, connection_config, into_data_socket};
 use super::{LoadError, Plan};
 use thalweg_client::{Connection, Connector, LATEST, Retry, Stream};
 
-/// The response timeout of a single-partition connection, after which its leader is looked up
-/// again.
-const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The response timeout of a connection with many partitions. A broker with thousands of them can
+/// Maximum producers times partitions of a small run.
+const SMALL_RUN_STREAMS_MAX: u64 = 256;
+/// The response timeout of a small run on a cluster, after which leaders are looked up again.
+const SMALL_RUN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The response timeout of a run with many partitions. A broker with thousands of them can
 /// take seconds to respond, and resent requests would add to its load.
-const SHARED_TIMEOUT: Duration = Duration::from_secs(10);
+const LARGE_RUN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum in-flight batches per partition for an idempotent producer: the number brokers cache.
 pub const IN_FLIGHT_MAX: usize = 5;
 /// The connection and Metadata timeout during a leader lookup.
@@ -123,42 +123,31 @@ impl Brokers {
             let mut connection = self.connect(address, LOOKUP_TIMEOUT)?;
             connection.set_timeout(response_timeout(plan))?;
             let stream = into_data_socket(connection, address);
-            Ok(LeaderConnection { partitions, stream })
+            Ok(LeaderConnection {
+                id: leader,
+                partitions,
+                stream,
+            })
         };
         by_leader.into_iter().map(connect).collect()
     }
 }
 
-impl Admin {
-    /// Builds a route that treats each partition as having its own leader, giving it its own lane.
-    pub(super) fn route_by_partition(
-        &mut self,
-        plan: &Plan,
-        spread: Option<&KeySpread>,
-    ) -> Result<Route, LoadError> {
-        let by_leader = self.route(plan, spread)?;
-        let all: Vec<GlobalPartition> = (0..plan.all_partitions() as u32).collect();
-        let address =
-            |it: &GlobalPartition| by_leader.leaders[by_leader.leader_of(*it) as usize].address();
-        let addresses: Vec<SocketAddr> = all.iter().map(address).collect();
-        let numbering = Numbering::of(plan);
-        let route = Route::new(plan.all_producers(), &addresses, &all, spread, numbering);
-        Ok(route.with_brokers(by_leader.brokers))
-    }
-}
-
 /// A connection to the current leader of some partitions.
 pub struct LeaderConnection {
+    /// The broker id.
+    pub id: i32,
     pub partitions: Vec<GlobalPartition>,
     pub stream: Stream,
 }
 
 /// Returns the response timeout for the connections of `plan`.
 pub fn response_timeout(plan: &Plan) -> Duration {
-    if plan.has_lane_per_partition() {
-        PARTITION_TIMEOUT
+    let streams = u64::from(plan.producers) * plan.all_partitions();
+    if plan.follows() && streams <= SMALL_RUN_STREAMS_MAX {
+        SMALL_RUN_TIMEOUT
     } else if plan.follows() {
-        SHARED_TIMEOUT
+        LARGE_RUN_TIMEOUT
     } else {
         RESPONSE_TIMEOUT
     }
@@ -168,12 +157,6 @@ pub fn response_timeout(plan: &Plan) -> Duration {
 /// time since its last successful response.
 pub fn should_retry(plan: &Plan, error: &LoadError, silence: Duration) -> bool {
     plan.follows() && error.is_retriable() && silence < Retry::FAILOVER.timeout
-}
-
-/// Opens a lane's first connection, allowing for a leader change since the route was built.
-pub fn connect_lane(job: &Job<'_>, lane: Lane) -> Result<Stream, LoadError> {
-    let first = job.route.slot(lane, 0).partition;
-    connect_leader(job, job.route.address(lane), first)
 }
 
 /// Connects to `address`, the last known leader of `partition`. If that fails and the plan follows
@@ -226,6 +209,6 @@ pub fn with_current_leaders<T>(
     if !plan.is_replicated() {
         return call(route);
     }
-    let reroute = |admin: &mut Admin| call(&admin.route(plan, None)?);
+    let reroute = |admin: &mut Admin| call(&admin.route(plan)?);
     route.brokers.with_admin(plan, reroute)
 }

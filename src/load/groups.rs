@@ -12,8 +12,9 @@ use super::follow::ends;
 use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Phase, Side};
 use super::member::{MemberResult, run_member};
+use super::producer::ProducerResult;
 use super::run::Observer;
-use super::sender::{Job, ProducerResult};
+use super::sender::Job;
 
 /// How long all members may take to join. Kafka's initial rebalance delay alone is 3 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +49,7 @@ pub enum GroupTask<'a> {
 
 /// The results of all producers and groups of a finished run.
 pub struct GroupResults {
-    pub produced: Vec<ProducerResult>,
+    pub produced: ProducerResult,
     pub consumed: Side,
     pub failure: Option<LoadError>,
     groups: Vec<(GroupOutcome, Vec<(i32, ReadHistory)>)>,
@@ -94,19 +95,14 @@ impl RunDriver<'_> {
                 .collect();
             observer.stage("waiting for the groups");
             let mut failure = await_members(&job, &groups).err();
-            if let Some(schedule) = job.schedule {
-                schedule.start_at(job.shared.now_ns());
-            }
             if !matches!(task, GroupTask::CatchUp(_)) {
                 open();
             }
-            let lanes = match task {
-                GroupTask::ReadOnce(_) => Vec::new(),
-                GroupTask::Follow | GroupTask::CatchUp(_) => {
-                    job.route.lanes_of(0..job.plan.producers)
-                }
+            let count = match task {
+                GroupTask::ReadOnce(_) => 0,
+                GroupTask::Follow | GroupTask::CatchUp(_) => job.plan.producers,
             };
-            let producers = start_producers(scope, job, lanes);
+            let producers = start_producers(scope, job, 0..count);
             self.run_phases(observer, open, || match task {
                 GroupTask::ReadOnce(_) => members.iter().all(|it| it.is_finished()),
                 GroupTask::CatchUp(filled) if caught_up(&job, filled) => true,
@@ -186,7 +182,7 @@ fn drain(job: &Job<'_>, groups: &[ConsumerGroup]) -> Result<(), LoadError> {
 fn collect(
     job: &Job<'_>,
     groups: &[ConsumerGroup],
-    produced: Vec<ProducerResult>,
+    produced: ProducerResult,
     ends: Vec<MemberResult>,
     failure: Option<LoadError>,
 ) -> GroupResults {

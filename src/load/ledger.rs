@@ -1,35 +1,30 @@
 //! The ledger: records the acknowledged batches and verifies reads against them.
 //!
-//! A record's position in its stream is `batch number * records per batch + index`. A reader must
-//! see each record exactly once, in that order, at the acknowledged offset. Unacknowledged records
-//! may or may not be present.
+//! A reader must see each record of a stream exactly once, in the order of their positions, at the
+//! acknowledged offset. Unacknowledged records may or may not be present.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 
-/// The offset recorded for a batch that was rejected or never acknowledged.
-pub const NOT_ACKNOWLEDGED: i64 = -1;
+use thalweg_base::IdMap;
+
+pub use batch_log::{BatchLog, StoredBatch};
+
 /// Maximum number of example violations in a verdict.
 const EXAMPLES_MAX: usize = 8;
 /// Maximum number of gaps tracked per stream; further gaps are not counted.
 const GAPS_MAX: usize = 10_000;
 
-/// The acknowledged base offset of each batch, by stream and batch number.
+/// The acknowledged batches of each stream, in the order of their positions.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    pub batch_records: u64,
-    pub streams: HashMap<u32, Vec<i64>>,
+    pub streams: IdMap<u32, BatchLog>,
     /// Each partition's log start offset; retention deleted earlier records. Empty without
     /// retention.
     pub log_starts: Vec<i64>,
 }
 
 impl Ledger {
-    pub fn acknowledged_records(&self) -> u64 {
-        let offsets = self.streams.values().flatten();
-        offsets.filter(|it| **it != NOT_ACKNOWLEDGED).count() as u64 * self.batch_records
-    }
-
     /// Returns the ledger restricted to the `wanted` partitions, out of `all` in total.
     pub fn of_partitions(&self, wanted: impl Iterator<Item = u32>, all: u32) -> Self {
         let wanted: HashSet<u32> = wanted.collect();
@@ -41,7 +36,6 @@ impl Ledger {
             .map(|(stream, batches)| (*stream, batches.clone()))
             .collect();
         Self {
-            batch_records: self.batch_records,
             streams,
             log_starts: Vec::new(),
         }
@@ -50,12 +44,6 @@ impl Ledger {
     fn has_expired(&self, stream: u32, offset: i64) -> bool {
         let partition = (stream as usize).checked_rem(self.log_starts.len());
         partition.is_some_and(|it| offset < self.log_starts[it])
-    }
-
-    fn offset_of(&self, stream: u32, number: u64) -> i64 {
-        let batches = self.streams.get(&stream);
-        let offset = batches.and_then(|batches| batches.get(number as usize));
-        offset.copied().unwrap_or(NOT_ACKNOWLEDGED)
     }
 }
 
@@ -134,9 +122,9 @@ pub struct RecordRange {
 #[derive(Debug, Default)]
 pub struct ReadHistory {
     verdict: Verdict,
-    streams: HashMap<u32, StreamHistory>,
+    streams: IdMap<u32, StreamHistory>,
     /// The batches' base offsets as read, to compare with the acknowledged ones.
-    offsets: Vec<ReadBatch>,
+    offsets: IdMap<u32, BatchLog>,
 }
 
 #[derive(Debug, Default)]
@@ -145,21 +133,10 @@ struct StreamHistory {
     gaps: Vec<Range<u64>>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct ReadBatch {
-    stream: u32,
-    number: u64,
-    offset: i64,
-}
-
 impl ReadHistory {
-    /// Records that batch `number` of `stream` was read at base offset `offset`.
-    pub fn batch_at(&mut self, stream: u32, number: u64, offset: i64) {
-        self.offsets.push(ReadBatch {
-            stream,
-            number,
-            offset,
-        });
+    /// Records the offset at which a batch of `stream` was read.
+    pub fn batch_at(&mut self, stream: u32, batch: StoredBatch) {
+        self.offsets.entry(stream).or_default().push(batch);
     }
 
     /// Returns the position of the next expected record in `stream`.
@@ -210,30 +187,36 @@ impl ReadHistory {
     pub fn absorb(&mut self, other: Self) {
         self.verdict.absorb(other.verdict);
         self.streams.extend(other.streams);
-        self.offsets.extend(other.offsets);
+        self.add_offsets(other.offsets);
+    }
+
+    fn add_offsets(&mut self, offsets: IdMap<u32, BatchLog>) {
+        for (stream, batches) in offsets {
+            let log = self.offsets.entry(stream).or_default();
+            batches.iter().for_each(|it| log.push(it));
+        }
     }
 
     /// Verifies the reads against `ledger`. If `complete`, the reader reached the end, so all
     /// unread acknowledged records count as lost.
     pub fn verify(mut self, ledger: &Ledger, complete: bool) -> Verdict {
         let mut verdict = std::mem::take(&mut self.verdict);
-        verdict.acknowledged = ledger.acknowledged_records();
-        for batch in &self.offsets {
-            let acked = ledger.offset_of(batch.stream, batch.number);
-            if acked == NOT_ACKNOWLEDGED {
-                verdict.unpromised += ledger.batch_records;
-            } else if acked != batch.offset {
-                verdict.misplaced += 1;
-                verdict.example(|| format!("{batch:?} was acknowledged at offset {acked}"));
-            }
-        }
         for (stream, batches) in &ledger.streams {
+            let acked = Vec::from_iter(batches.iter());
+            verdict.acknowledged += acked.iter().map(|it| it.count).sum::<u64>();
+            for read in self
+                .offsets
+                .get(stream)
+                .into_iter()
+                .flat_map(BatchLog::iter)
+            {
+                check_offset(&acked, *stream, read, &mut verdict);
+            }
             let nothing = StreamHistory::default();
             let reading = self.streams.get(stream).unwrap_or(&nothing);
-            let end = batches.len() as u64 * ledger.batch_records;
-            let tail = reading.next..if complete { end } else { reading.next };
-            for gap in reading.gaps.iter().chain([&tail]) {
-                count_gap(ledger, *stream, gap, &mut verdict);
+            let tail = complete.then_some(reading.next..u64::MAX);
+            for gap in reading.gaps.iter().chain(&tail) {
+                count_gap(ledger, &acked, *stream, gap, &mut verdict);
             }
         }
         for stream in self
@@ -248,21 +231,44 @@ impl ReadHistory {
     }
 }
 
-fn count_gap(ledger: &Ledger, stream: u32, gap: &Range<u64>, verdict: &mut Verdict) {
-    let mut at = gap.start;
-    while at < gap.end {
-        let number = at / ledger.batch_records;
-        let batch_end = gap.end.min((number + 1) * ledger.batch_records);
-        let offset = ledger.offset_of(stream, number);
-        if offset != NOT_ACKNOWLEDGED && ledger.has_expired(stream, offset) {
-            verdict.expired += batch_end - at;
-        } else if offset != NOT_ACKNOWLEDGED {
-            verdict.lost += batch_end - at;
+/// Returns the batches from the first one that ends after `position`.
+fn batches_from(acked: &[StoredBatch], position: u64) -> &[StoredBatch] {
+    &acked[acked.partition_point(|it| it.end() <= position)..]
+}
+
+fn check_offset(acked: &[StoredBatch], stream: u32, read: StoredBatch, verdict: &mut Verdict) {
+    let batch = batches_from(acked, read.first).first();
+    let Some(batch) = batch.filter(|it| it.first <= read.first) else {
+        verdict.unpromised += read.count;
+        return;
+    };
+    let offset = batch.offset + (read.first - batch.first) as i64;
+    if offset != read.offset {
+        verdict.misplaced += 1;
+        verdict.example(|| format!("{read:?} of stream {stream} was acknowledged at {offset}"));
+    }
+}
+
+fn count_gap(
+    ledger: &Ledger,
+    acked: &[StoredBatch],
+    stream: u32,
+    gap: &Range<u64>,
+    verdict: &mut Verdict,
+) {
+    let batches = batches_from(acked, gap.start).iter();
+    for batch in batches.take_while(|it| it.first < gap.end) {
+        let at = batch.first.max(gap.start);
+        let missing = batch.end().min(gap.end) - at;
+        let offset = batch.offset;
+        if ledger.has_expired(stream, offset) {
+            verdict.expired += missing;
+        } else {
+            verdict.lost += missing;
             verdict.example(|| {
                 format!("record {at} of stream {stream}, acknowledged near offset {offset}: lost")
             });
         }
-        at = batch_end;
     }
 }
 
@@ -277,6 +283,7 @@ fn fill_gap(gaps: &mut Vec<Range<u64>>, position: u64) -> bool {
     true
 }
 
+mod batch_log;
 mod merge;
 
 #[cfg(test)]

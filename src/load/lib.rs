@@ -1,6 +1,6 @@
 //! The load engine: drives any Kafka-protocol broker and verifies every acknowledged record.
 //!
-//! Knows: schedules, pre-encoded batches, stamped records, the ledger, latency histograms, blocking
+//! Knows: schedules, accumulators, stamped records, the ledger, latency histograms,
 //! sockets and the threads that own them, /proc statistics of a local broker.
 //! Must not know: the broker's modules, presets, reports, how a run is displayed.
 //! May use: `base`, `wire`, `client`. Used by: `cli` (demo), and by the `loadgen` package.
@@ -8,9 +8,10 @@
 //! Always: every record carries its producer and its position in the stream; acknowledged records
 //! are read back and compared, and a run that lost records reports no throughput.
 //!
-//! Start reading at `plan::Plan`, then `run::run_as`.
+//! Start reading at `plan::Plan`, then `run::run_with`.
 
 mod error;
+mod options;
 pub mod plan;
 
 mod ledger;
@@ -22,10 +23,8 @@ mod window;
 
 mod batch;
 mod batch_pool;
-mod crc_delta;
 mod encoding;
 mod frame;
-mod mixed;
 
 mod reader;
 mod responses;
@@ -35,18 +34,17 @@ mod guarantees;
 mod measure;
 pub mod process;
 
-mod closed_loop;
 mod consumer;
 mod consumer_group;
 mod coordinator;
 mod driver;
 mod end_to_end;
+mod fetch_session;
 mod follow;
 mod groups;
 mod member;
-mod open_loop;
-mod progress;
-mod rate;
+mod producer;
+mod replay;
 mod sender;
 mod sink;
 mod verify;
@@ -69,7 +67,9 @@ pub use groups::GroupOutcome;
 pub use guarantees::{Durability, Guarantees};
 pub use ledger::Verdict;
 pub use measure::{Latencies, Side};
+pub use options::{Batching, Options};
 pub use plan::{Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
-pub use run::{Observer, Outcome, Tick, run, run_as, run_with_scope};
+pub use replay::Replay;
+pub use run::{Observer, Outcome, Tick, run, run_as, run_with, run_with_scope};
 pub use window::WindowScope;

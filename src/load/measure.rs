@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+
+use super::stamp::waited_ns;
 use thalweg_client::lock;
 
 /// A histogram of latencies in nanoseconds, from 1 us to 2 minutes, with three significant digits.
@@ -13,9 +15,8 @@ pub type Latencies = Histogram<u64>;
 
 const LATENCY_NS_MIN: u64 = 1_000;
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
-/// The wait after which an unacknowledged record counts as overdue at the end of a run. A younger
-/// record may have been about to be sent.
-const OVERDUE_NS: u64 = 100_000_000;
+/// Consecutive records share one latency sample if their latencies differ by at most 1/128.
+const SAMPLE_PRECISION: u64 = 128;
 /// How often a worker publishes its recent latencies for the progress line.
 const SHOW_EVERY_NS: u64 = 100_000_000;
 /// Maximum number of recent latencies published individually. Merging a histogram visits all its
@@ -27,6 +28,8 @@ const SAMPLES_MAX: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     WarmUp,
+    /// Producers pause until all queues are empty, so that no backlog of the warm-up is measured.
+    Drain,
     Before,
     Measure,
     Stop,
@@ -40,8 +43,19 @@ pub struct Shared {
     stopped_ns: AtomicU64,
     /// Whether all producers have received their last response.
     is_settled: AtomicBool,
+    /// The number of `Busy` guards.
+    busy: AtomicU64,
     pub produced: Meter,
     pub consumed: Meter,
+}
+
+/// A guard that a producer thread holds until the requests of its warm-up have their responses.
+pub struct Busy<'a>(&'a AtomicU64);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Release);
+    }
 }
 
 /// Totals since the run began, for the progress line and for throughput over time.
@@ -103,6 +117,7 @@ impl Shared {
             phase: AtomicU8::new(0),
             stopped_ns: AtomicU64::new(u64::MAX),
             is_settled: AtomicBool::new(false),
+            busy: AtomicU64::new(0),
             produced: Meter::default(),
             consumed: Meter::default(),
         }
@@ -115,8 +130,9 @@ impl Shared {
     pub fn phase(&self) -> Phase {
         match self.phase.load(Ordering::Acquire) {
             0 => Phase::WarmUp,
-            1 => Phase::Before,
-            2 => Phase::Measure,
+            1 => Phase::Drain,
+            2 => Phase::Before,
+            3 => Phase::Measure,
             _ => Phase::Stop,
         }
     }
@@ -129,6 +145,15 @@ impl Shared {
     /// Returns the time at which the run stopped, or `u64::MAX` if it has not.
     pub fn stopped_ns(&self) -> u64 {
         self.stopped_ns.load(Ordering::Relaxed)
+    }
+
+    pub fn busy(&self) -> Busy<'_> {
+        self.busy.fetch_add(1, Ordering::Relaxed);
+        Busy(&self.busy)
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.busy.load(Ordering::Acquire) > 0
     }
 
     pub fn settle(&self) {
@@ -224,7 +249,7 @@ impl<'a> Tally<'a> {
             recent: latencies(2),
             shown_ns: now,
             reply_ns: now,
-            phase: Phase::WarmUp,
+            phase: shared.phase(),
         }
     }
 
@@ -245,9 +270,9 @@ impl<'a> Tally<'a> {
         self.meter.bytes.fetch_add(bytes, Ordering::Relaxed);
         let silence = now_ns.saturating_sub(self.reply_ns);
         self.reply_ns = now_ns;
-        self.phase = self.shared.phase();
+        let before = std::mem::replace(&mut self.phase, self.shared.phase());
         match self.phase {
-            Phase::WarmUp => return false,
+            Phase::WarmUp | Phase::Drain => return false,
             Phase::Before => return true,
             // A tailing consumer's empty fetch after the stop is not a stall.
             Phase::Stop if records == 0 => return false,
@@ -259,7 +284,10 @@ impl<'a> Tally<'a> {
                 self.side.last_ns = now_ns;
             }
         }
-        self.side.silence_ns_max = self.side.silence_ns_max.max(silence);
+        // The pause after the warm-up is no stall.
+        if before > Phase::Drain {
+            self.stall(silence);
+        }
         true
     }
 
@@ -283,23 +311,35 @@ impl<'a> Tally<'a> {
         }
     }
 
-    pub fn slips(&mut self, slips: &Latencies) {
-        let _ = self.side.slips.add(slips);
-    }
-
-    /// Counts records that had waited for `waited_ns`, unacknowledged, when the run stopped.
-    pub fn unacknowledged(&mut self, waited_ns: u64, count: u64, stopped_ns: u64) {
-        self.latency(waited_ns, count);
-        if waited_ns > OVERDUE_NS {
-            self.side.overdue += count;
-            self.silent_until(stopped_ns);
+    /// Records the latency from each of `due_us` until `now_ns`. A shared sample has the latency of
+    /// its oldest record. One sample per record took a fifth of a core at 2 M records/s.
+    pub fn latencies_since(&mut self, mut due_us: &[u32], now_ns: u64) {
+        while let Some(oldest) = due_us.first() {
+            let ns = waited_ns(*oldest, now_ns);
+            let within_us = (ns / SAMPLE_PRECISION / 1_000) as u32;
+            let is_near = |it: &&u32| it.wrapping_sub(*oldest) <= within_us;
+            let count = due_us.iter().take_while(is_near).count();
+            self.latency(ns, count as u64);
+            due_us = &due_us[count..];
         }
     }
 
-    /// Counts the time from the last response to `now_ns` as a gap, when no response will follow.
-    pub fn silent_until(&mut self, now_ns: u64) {
-        let silence = now_ns.saturating_sub(self.reply_ns);
-        self.side.silence_ns_max = self.side.silence_ns_max.max(silence);
+    /// Records by how much the generator itself delayed a request.
+    pub fn slip(&mut self, ns: u64) {
+        self.side.slips.saturating_record(ns);
+    }
+
+    /// Counts records that had waited for `ns` when the run ended without their acknowledgement.
+    pub fn overdue(&mut self, ns: u64, count: u64) {
+        self.side.latencies.saturating_record_n(ns, count);
+        self.side.overdue += count;
+    }
+
+    /// Records that some partitions had no response for `ns`.
+    pub fn stall(&mut self, ns: u64) {
+        if self.shared.phase() >= Phase::Measure {
+            self.side.silence_ns_max = self.side.silence_ns_max.max(ns);
+        }
     }
 
     /// Returns the time since the last counted response.
@@ -325,6 +365,23 @@ impl<'a> Tally<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shared_sample_is_never_below_a_latency_and_less_than_one_percent_above() {
+        let shared = Shared::new();
+        let mut tally = Tally::new(&shared, &shared.produced);
+        let due_us = Vec::from_iter((500..1_000).chain(0..500));
+
+        tally.latencies_since(&due_us, 5_000_000);
+
+        let repeated = |&(ns, count): &(u64, u64)| std::iter::repeat_n(ns, count as usize);
+        let found = Vec::from_iter(tally.samples.iter().flat_map(repeated));
+        assert_eq!(found.len(), 1_000);
+        for (due_us, found) in due_us.into_iter().zip(found) {
+            let exact = 5_000_000 - u64::from(due_us) * 1_000;
+            assert!((exact..exact + exact / 100).contains(&found), "{due_us}");
+        }
+    }
 
     #[test]
     fn every_latency_reaches_the_meter_once_whether_there_are_few_or_many() {

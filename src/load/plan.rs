@@ -17,13 +17,13 @@ const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// Maximum replication factor, more than any cluster has brokers.
 const REPLICAS_MAX: u16 = 1_000;
 
-/// Maximum producers times partitions for which each partition gets its own connection.
-const PARTITION_LANES_MAX: u64 = 256;
+/// The default `max.request.size` of Kafka's producer.
+pub(super) const REQUEST_BYTES_MAX: u64 = 1 << 20;
 
 /// The default `linger.ms` of Kafka's producer.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Memory limit for pre-encoded keyed and compressed batches: 1 GiB.
+/// Memory limit for the compressed batches of a closed loop: 1 GiB.
 const PRE_ENCODED_BYTES_MAX: u64 = 1 << 30;
 /// The number of precompressed batches per stream. Their batch numbers are known only modulo 16,
 /// which is more than can be in doubt at any position.
@@ -67,13 +67,13 @@ pub struct Plan {
     pub keys: Keys,
     /// The uncompressed batch size, including the header. A batch holds as many records as fit.
     pub batch_bytes: ByteCount,
-    /// The codec. Batches are precompressed, and their values are text instead of random bytes.
+    /// The codec. With one, values are text instead of random bytes.
     pub compression: Codec,
     /// The time after which an open loop sends a batch that is not full.
     pub linger: Duration,
-    /// The number of batches per Produce request, each for a different partition.
+    /// The maximum number of batches per Produce request, each for a different partition.
     pub request_batches: u32,
-    /// The number of producers. Each sends to all partitions round-robin.
+    /// The number of producers. Each sends to all partitions.
     pub producers: u32,
     /// The maximum number of in-flight requests per producer or consumer.
     pub in_flight: u32,
@@ -171,12 +171,9 @@ impl Plan {
         self.is_replicated() && self.obstacle_to_following().is_none()
     }
 
-    /// Returns true if producers use one connection per partition, which measures each partition's
-    /// stall separately, instead of one per leader.
-    pub(super) fn has_lane_per_partition(&self) -> bool {
-        let lanes = u64::from(self.producers) * self.all_partitions();
-        // An end-to-end run uses only its first lane.
-        self.follows() && (lanes <= PARTITION_LANES_MAX || self.workload == Workload::EndToEnd)
+    /// Returns how many full batches Kafka's producer puts in a request of 1 MiB, at least one.
+    pub fn full_batches_max(&self) -> u32 {
+        (REQUEST_BYTES_MAX / self.batch_bytes.0.max(1)).max(1) as u32
     }
 
     /// Returns true if partitions are replicated, and so can fail over.
@@ -210,13 +207,13 @@ impl Plan {
         }
     }
 
-    /// Returns true if requests must be re-encoded for every send instead of patched in place.
+    /// Returns true if the run has several topics, keys or compression.
     pub fn is_mixed(&self) -> bool {
         self.topics > 1 || self.keys != Keys::None || self.compression != Codec::None
     }
 
-    /// Returns the maximum records per batch. At a fixed rate, that is the number due within the
-    /// linger while all batches for all `leaders` fill concurrently.
+    /// Returns the maximum records of a fixed batch. At a fixed rate, that is the number due within
+    /// the linger while all batches for all `leaders` fill concurrently.
     pub fn batch_records_max(&self, leaders: usize) -> u32 {
         let Some(rate) = self.rate else {
             return u32::MAX;
@@ -228,8 +225,8 @@ impl Plan {
     }
 
     /// Returns the average batches per request with `leaders` leaders. A request has at most one
-    /// batch per partition of its leader, so just one if each partition has its own lane.
-    pub(super) fn batches_per_request(&self, leaders: usize) -> f64 {
+    /// batch per partition of its leader.
+    fn batches_per_request(&self, leaders: usize) -> f64 {
         let partitions = self.all_partitions() as f64 / leaders as f64;
         f64::from(self.request_batches).min(partitions)
     }
@@ -306,22 +303,15 @@ impl Plan {
             matches!(self.keys, Keys::Uniform(0) | Keys::Zipf(0)),
             "at least one key",
         )?;
-        refuse(
-            self.keys != Keys::None && self.request_batches > 1,
-            "with keys, a request carries only one batch",
-        )?;
-        let shapes = match self.keys {
-            Keys::None => 0,
-            Keys::Uniform(_) | Keys::Zipf(_) => u64::from(self.partitions),
-        };
         let packed = match self.compression {
             Codec::None => 0,
+            _ if self.rate.is_some() => 0,
             _ => u64::from(self.producers) * self.all_partitions() * PACKED_PER_STREAM,
         };
         refuse(
-            (shapes + packed).saturating_mul(self.batch_bytes.0) > PRE_ENCODED_BYTES_MAX,
-            "keyed batches are pre-encoded for every partition, compressed ones 16 for every \
-             partition of every producer: that is more than 1 GiB",
+            packed.saturating_mul(self.batch_bytes.0) > PRE_ENCODED_BYTES_MAX,
+            "a run at full speed keeps 16 compressed batches for every partition of every \
+             producer: that is more than 1 GiB",
         )
     }
 }

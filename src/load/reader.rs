@@ -40,13 +40,6 @@ impl Reader {
         Ok(&self.buffer[self.start..self.start + count])
     }
 
-    /// Waits until the next frame is fully buffered, so that parsing it cannot block.
-    pub fn await_frame(&mut self) -> io::Result<()> {
-        let length = self.peek(4)?;
-        let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]);
-        self.peek(4 + length as usize).map(|_| ())
-    }
-
     /// Consumes `count` bytes that `peek` has returned.
     #[inline]
     pub fn take(&mut self, count: usize) {

@@ -4,7 +4,7 @@ use thalweg_base::ByteCount;
 use thalweg_base::random::Random;
 use thalweg_wire::partitioner::partition_of;
 
-/// Maximum number of distinct value sizes in a run; each needs its own CRC tables.
+/// Maximum number of distinct value sizes in a run.
 pub const SIZES_MAX: usize = 16;
 /// The length of a key, which is a zero-padded decimal number.
 pub const KEY_BYTES: usize = 10;
@@ -117,10 +117,15 @@ impl KeySpread {
     /// Picks a key of `partition` at random, by weight.
     pub fn draw(&self, partition: u32, random: &mut Random) -> [u8; KEY_BYTES] {
         let keys = &self.partitions[partition as usize];
-        let at = random.below(1 << 53) as f64 / (1_u64 << 53) as f64 * self.weight(partition);
+        let at = fraction(random) * self.weight(partition);
         let found = keys.partition_point(|it| it.1 <= at);
         key_text(keys.get(found).map_or(0, |it| it.0))
     }
+}
+
+/// Returns a random number from 0 to below 1.
+pub fn fraction(random: &mut Random) -> f64 {
+    random.below(1 << 53) as f64 / (1_u64 << 53) as f64
 }
 
 fn key_text(key: u32) -> [u8; KEY_BYTES] {

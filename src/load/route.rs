@@ -1,18 +1,13 @@
-//! Routing of batches: a global partition numbering, the leaders, and the send order.
-//!
-//! A producer has one connection, called a lane, per leader. A lane cycles through its leader's
-//! partitions in a fixed order; with keys, a hotter partition has more slots in the cycle. So a
-//! batch's number in its stream determines its position in the lane, and thus its due time.
+//! Routing of records: a global partition numbering, the partitioner, and the leaders.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Mutex;
 
 use super::Plan;
 use super::follow::Brokers;
-use super::records::KeySpread;
-use thalweg_client::{Connector, lock};
+use super::records::{KeySpread, fraction};
+use thalweg_base::random::Random;
+use thalweg_client::lock;
 use thalweg_wire::membership::PartitionOf;
 
 /// The average number of slots per partition in a weighted cycle.
@@ -29,38 +24,37 @@ pub struct Numbering {
     pub partitions: u32,
 }
 
-/// One producer's connection to one leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lane {
-    pub producer: u32,
-    pub leader: u32,
-}
-
-/// A batch's partition, and its number in its stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchSlot {
-    pub partition: GlobalPartition,
-    pub number: u64,
-}
-
-/// The leaders of a run's partitions, and the order in which each lane sends to them.
+/// The leaders of a run's partitions.
 pub struct Route {
     pub brokers: Brokers,
     pub leaders: Vec<Leader>,
-    producers: u32,
-    /// For each partition, its leader's index and its ascending positions in that leader's cycle.
-    slots: Vec<(u32, Vec<u32>)>,
+    /// For each partition, its index in `leaders`.
+    pub led_by: Vec<u32>,
 }
 
 pub struct Leader {
+    /// The broker id.
+    pub id: i32,
     /// The leader's address. A consumer that finds a new leader updates it for later connections.
     address: Mutex<SocketAddr>,
-    order: Vec<GlobalPartition>,
-    /// The number of distinct partitions in `order`.
-    partitions: u32,
+}
+
+/// Chooses the partitions of records and of whole batches.
+pub struct Partitioner {
+    /// The partitions that get any records, ascending.
+    partitions: Vec<GlobalPartition>,
+    /// The running sum of their keys' weights. Empty without keys.
+    weights: Vec<f64>,
+    /// The order in which they get whole batches. With keys, a hotter partition has more turns.
+    cycle: Vec<GlobalPartition>,
 }
 
 impl Leader {
+    pub fn new(id: i32, address: SocketAddr) -> Self {
+        let address = Mutex::new(address);
+        Self { id, address }
+    }
+
     pub fn address(&self) -> SocketAddr {
         *lock(&self.address)
     }
@@ -84,6 +78,11 @@ impl Numbering {
 
     pub fn within_topic(self, partition: GlobalPartition) -> u32 {
         partition % self.partitions
+    }
+
+    /// Returns the id of the stream of records from `producer` to `partition`.
+    pub fn stream(self, producer: u32, partition: GlobalPartition) -> u32 {
+        producer * self.topics * self.partitions + partition
     }
 
     /// Returns the global index of a partition, or `u32::MAX` if it is not part of the plan.
@@ -111,141 +110,62 @@ impl Numbering {
 }
 
 impl Route {
-    /// Builds the route. `leader_of` maps each partition to an index into `addresses`.
-    pub fn new(
-        producers: u32,
-        addresses: &[SocketAddr],
-        leader_of: &[u32],
-        spread: Option<&KeySpread>,
-        numbering: Numbering,
-    ) -> Self {
-        let mut slots = Vec::from_iter(leader_of.iter().map(|leader| (*leader, Vec::new())));
-        let mut leaders = Vec::new();
-        for (index, address) in addresses.iter().enumerate() {
-            let led =
-                (0..leader_of.len() as u32).filter(|it| leader_of[*it as usize] == index as u32);
-            let order = match spread {
-                None => led.collect(),
-                Some(spread) => by_weight(
-                    led.map(|it| (it, spread.weight(numbering.within_topic(it))))
-                        .filter(|it| it.1 > 0.0)
-                        .collect(),
-                ),
-            };
-            for (at, partition) in order.iter().enumerate() {
-                slots[*partition as usize].1.push(at as u32);
-            }
-            let partitions = BTreeSet::from_iter(&order).len() as u32;
-            leaders.push(Leader {
-                address: Mutex::new(*address),
-                order,
-                partitions,
-            });
-        }
-        Self {
-            brokers: Brokers {
-                addresses: addresses.to_vec(),
-                connector: Connector::plaintext(),
-            },
-            leaders,
-            producers,
-            slots,
-        }
-    }
-
-    /// Replaces the brokers, which by default are the leaders, reached in plaintext.
-    pub fn with_brokers(self, brokers: Brokers) -> Self {
-        Self { brokers, ..self }
-    }
-
-    /// Returns every lane that has at least one partition.
-    pub fn lanes(&self) -> Vec<Lane> {
-        self.lanes_of(0..self.producers)
-    }
-
-    /// Returns the non-empty lanes of `producers`.
-    pub fn lanes_of(&self, producers: Range<u32>) -> Vec<Lane> {
-        let leaders = (0..self.leaders.len() as u32).filter(|it| !self.order(*it).is_empty());
-        leaders
-            .flat_map(|leader| {
-                producers
-                    .clone()
-                    .map(move |producer| Lane { producer, leader })
-            })
-            .collect()
-    }
-
     pub fn leader_of(&self, partition: GlobalPartition) -> u32 {
-        self.slots[partition as usize].0
+        self.led_by[partition as usize]
     }
+}
 
-    pub fn address(&self, lane: Lane) -> SocketAddr {
-        self.leaders[lane.leader as usize].address()
-    }
-
-    /// Returns a lane's fraction of the total load.
-    pub fn share(&self, lane: Lane) -> f64 {
-        let all: usize = self.leaders.iter().map(|it| it.order.len()).sum();
-        self.order(lane.leader).len() as f64 / all as f64 / f64::from(self.producers)
-    }
-
-    /// Returns the batches per request of `lane`: `wanted`, but at most one per partition.
-    pub fn request_batches(&self, lane: Lane, wanted: u32) -> u32 {
-        wanted
-            .min(self.leaders[lane.leader as usize].partitions)
-            .max(1)
-    }
-
-    /// Returns the number of batches after which a lane's partition order repeats.
-    pub fn round(&self, lane: Lane) -> u64 {
-        self.order(lane.leader).len() as u64
-    }
-
-    /// Returns the partition and number of the batch that follows `sent` batches of `lane`.
-    pub fn slot(&self, lane: Lane, sent: u64) -> BatchSlot {
-        let order = self.order(lane.leader);
-        let (length, first) = (order.len() as u64, self.first(lane));
-        let at = (sent + first) % length;
-        let partition = order[at as usize];
-        let positions = &self.slots[partition as usize].1;
-        let count = positions.len() as u64;
-        let number = match count {
-            1 => sent / length,
-            _ => {
-                let before = |position: u64| {
-                    positions.partition_point(|it| u64::from(*it) < position) as u64
-                };
-                let nth = (before(at) + count - before(first) % count) % count;
-                sent / length * count + nth
-            }
+impl Partitioner {
+    /// Creates a partitioner for the partitions for which `is_used` holds.
+    pub fn new(
+        plan: &Plan,
+        spread: Option<&KeySpread>,
+        is_used: impl Fn(GlobalPartition) -> bool,
+    ) -> Self {
+        let used = (0..plan.all_partitions() as u32).filter(|it| is_used(*it));
+        let Some(spread) = spread else {
+            let partitions = Vec::from_iter(used);
+            return Self {
+                cycle: partitions.clone(),
+                partitions,
+                weights: Vec::new(),
+            };
         };
-        BatchSlot { partition, number }
+        let weighted = used.map(|it| (it, spread.weight(it % plan.partitions)));
+        let weighted = Vec::from_iter(weighted.filter(|it| it.1 > 0.0));
+        let sums = weighted.iter().scan(0.0, |sum, it| {
+            *sum += it.1;
+            Some(*sum)
+        });
+        Self {
+            partitions: weighted.iter().map(|it| it.0).collect(),
+            weights: sums.collect(),
+            cycle: by_weight(weighted),
+        }
     }
 
-    /// Inverts `slot`: returns a batch's lane and how many batches that lane sent before it.
-    pub fn sent_before(&self, producer: u32, slot: BatchSlot) -> (Lane, u64) {
-        let (leader, positions) = &self.slots[slot.partition as usize];
-        let lane = Lane {
-            producer,
-            leader: *leader,
-        };
-        let (length, first) = (self.order(*leader).len() as u64, self.first(lane));
-        let count = (positions.len() as u64).max(1);
-        let before_first = positions.partition_point(|it| u64::from(*it) < first) as u64;
-        let nth = (slot.number % count + before_first) % count;
-        let at = positions.get(nth as usize).map_or(0, |it| u64::from(*it));
-        let within = (at + length - first) % length;
-        (lane, slot.number / count * length + within)
+    pub fn partitions(&self) -> &[GlobalPartition] {
+        &self.partitions
     }
 
-    /// Returns the lane's start position in the cycle. Producers are staggered to spread the load.
-    fn first(&self, lane: Lane) -> u64 {
-        let length = self.order(lane.leader).len() as u64;
-        length * u64::from(lane.producer) / u64::from(self.producers)
+    pub fn has_keys(&self) -> bool {
+        !self.weights.is_empty()
     }
 
-    fn order(&self, leader: u32) -> &[GlobalPartition] {
-        &self.leaders[leader as usize].order
+    /// Returns the turn at which a producer starts. Producers are staggered to spread the load.
+    pub fn first_turn(&self, producer: u32, producers: u32) -> usize {
+        self.cycle.len() * producer as usize / producers as usize
+    }
+
+    pub fn at_turn(&self, turn: usize) -> GlobalPartition {
+        self.cycle[turn % self.cycle.len()]
+    }
+
+    /// Returns the partition of a key that is drawn by weight.
+    pub fn of_random_key(&self, random: &mut Random) -> GlobalPartition {
+        let last = self.weights.len() - 1;
+        let point = fraction(random) * self.weights[last];
+        self.partitions[self.weights[..last].partition_point(|it| *it <= point)]
     }
 }
 
@@ -272,8 +192,6 @@ fn by_weight(weights: Vec<(GlobalPartition, f64)>) -> Vec<GlobalPartition> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
-
     use super::*;
     use crate::records::Keys;
 
@@ -282,47 +200,23 @@ mod tests {
         partitions: 7,
     };
 
-    fn route(keys: Keys) -> Route {
-        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let leaders = [0, 1, 0, 1, 1, 1, 0];
-        let spread = keys.spread(7);
-        let addresses = [address(1), address(2)];
-        Route::new(3, &addresses, &leaders, spread.as_ref(), NUMBERING)
-    }
-
     #[test]
-    fn a_batch_number_determines_its_position_in_the_lane() {
-        for keys in [Keys::None, Keys::Zipf(50), Keys::Uniform(9)] {
-            let route = route(keys);
-            for lane in route.lanes() {
-                let mut next: HashMap<GlobalPartition, u64> = HashMap::new();
-                for sent in 0..500 {
-                    let slot = route.slot(lane, sent);
+    fn partitions_get_records_and_batches_by_the_weight_of_their_keys() {
+        let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        let spread = Keys::Zipf(50).spread(6).unwrap();
+        let partitioner = Partitioner::new(&plan, Some(&spread), |_| true);
+        let mut random = Random::with_seed(1);
 
-                    assert_eq!(route.leader_of(slot.partition), lane.leader);
-                    let number = next.entry(slot.partition).or_default();
-                    assert_eq!(slot.number, *number, "{keys:?} {lane:?} {sent}");
-                    *number += 1;
-                    assert_eq!(route.sent_before(lane.producer, slot), (lane, sent));
-                }
+        let records = Vec::from_iter((0..10_000).map(|_| partitioner.of_random_key(&mut random)));
+        let batches = Vec::from_iter((0..10_000).map(|it| partitioner.at_turn(it)));
+
+        let total: f64 = (0..6).map(|it| spread.weight(it)).sum();
+        for chosen in [records, batches] {
+            for partition in 0..6 {
+                let share = chosen.iter().filter(|it| **it == partition).count() as f64 / 1e4;
+                assert!((share - spread.weight(partition) / total).abs() < 0.03);
             }
         }
-    }
-
-    #[test]
-    fn partitions_with_more_of_the_keys_get_more_of_the_batches() {
-        let route = route(Keys::Zipf(50));
-        let lane = Lane {
-            producer: 0,
-            leader: 1,
-        };
-        let mut counts: HashMap<GlobalPartition, u32> = HashMap::new();
-        for sent in 0..1_000 {
-            *counts.entry(route.slot(lane, sent).partition).or_default() += 1;
-        }
-
-        let (max, min) = (counts.values().max(), counts.values().min());
-        assert!(max > min.map(|it| it * 2).as_ref(), "{counts:?}");
     }
 
     #[test]

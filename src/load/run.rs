@@ -11,26 +11,23 @@ use super::batch_pool::BatchPool;
 use super::consumer::PartitionCursor;
 use super::driver::{RunDriver, join_producers, start_producers};
 use super::encoding::Encoding;
-use super::follow::{Brokers, ends, offsets, with_current_leaders};
+use super::follow::{Brokers, ends};
 use super::groups::{GroupOutcome, GroupResults, GroupTask};
 use super::guarantees::Guarantees;
 use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Latencies, Phase, Shared, Side};
-use super::open_loop::Schedule;
-use super::rate::Measured;
+use super::producer::ProducerResult;
 use super::records::KeySpread;
-use super::route::Route;
-use super::sender::{Job, ProducerResult, RESPONSE_TIMEOUT};
-use super::verify::verify;
-use super::{Length, LoadError, Plan, WindowScope, Workload};
+use super::replay::{Replay, replay};
+use super::route::{Partitioner, Route};
+use super::sender::{Job, RESPONSE_TIMEOUT};
+use super::verify::{Readers, verify};
+use super::{Batching, Length, LoadError, Options, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
-use thalweg_client::{Connection, Connector, EARLIEST, Stream};
+use thalweg_client::{Connection, Connector, Stream};
 use thalweg_wire::ErrorCode;
 
-pub use super::compat::{run, run_with_scope};
-
-/// Maximum verification attempts while retention is deleting records.
-const VERIFY_ATTEMPTS_MAX: u32 = 10;
+pub use super::compat::{run, run_as, run_with_scope};
 
 /// The progress of a run, for its observer.
 #[derive(Debug)]
@@ -54,6 +51,16 @@ pub trait Observer {
     /// are the producers', unless the run only consumes. A second without responses is skipped.
     fn second_measured(&mut self, _at: Duration, _latencies: &Latencies) {}
     fn measuring_ends(&mut self) {}
+    /// Empties the broker's caches before each read of `Options::replays`. The broker may be
+    /// restarted at its address.
+    ///
+    /// # Errors
+    /// Any error ends the run.
+    fn before_replay(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+    /// Receives the result of such a read.
+    fn replayed(&mut self, _replay: &Replay) {}
 }
 
 /// The result of a run.
@@ -64,6 +71,7 @@ pub struct Outcome {
     /// The duration of the measurement phase.
     pub elapsed: Duration,
     pub verdict: Verdict,
+    /// The average number of records in a batch, rounded.
     pub batch_records: u32,
     /// The average size of a batch on the wire.
     pub batch_bytes: ByteCount,
@@ -140,9 +148,9 @@ impl Outcome {
 
 /// Runs `plan` with the TLS settings and the login of `connector`, and verifies the records. An
 /// error means that the run produced no outcome.
-pub fn run_as(
+pub fn run_with(
     plan: &Plan,
-    scope: WindowScope,
+    options: Options,
     connector: &Connector,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
@@ -159,15 +167,11 @@ pub fn run_as(
         connector: connector.clone(),
     };
     let ran = created.and_then(|made_in| {
-        let route = if plan.has_lane_per_partition() {
-            admin.route_by_partition(plan, spread.as_ref())?
-        } else {
-            admin.route(plan, spread.as_ref())?
-        };
+        let route = admin.route(plan)?;
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
         let guarantees = Some(admin.guarantees(plan)?);
-        let outcome = run_workload(plan, scope, spread.as_ref(), &route, encoding, observer)?;
+        let outcome = run_workload(plan, options, spread.as_ref(), &route, encoding, observer)?;
         Ok(Outcome {
             made_in,
             described_in,
@@ -200,24 +204,18 @@ pub fn run_as(
 /// Runs the workload on existing topics.
 fn run_workload(
     plan: &Plan,
-    scope: WindowScope,
+    options: Options,
     spread: Option<&KeySpread>,
     route: &Route,
     encoding: Encoding,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    let scope = if plan.has_lane_per_partition() {
-        // These lanes are the same for every cluster.
-        WindowScope::Leader
-    } else {
-        scope
+    let records_max = match options.batching {
+        Batching::Java | Batching::Librdkafka => u32::MAX,
+        Batching::Fixed if options.scope.is_sticky(plan) => plan.batch_records_max(1),
+        Batching::Fixed => plan.batch_records_max(route.leaders.len()),
     };
-    let requests_filling = if scope.is_sticky(plan) {
-        1
-    } else {
-        route.leaders.len()
-    };
-    let batches = &BatchPool::new(plan, spread, requests_filling);
+    let batches = &BatchPool::new(plan, spread, records_max);
     let cursors = cursors(&ends(plan, route)?, &[]);
     let idle: Vec<Stream> = (0..plan.idle)
         .map(|_| route.brokers.connect(plan.address, RESPONSE_TIMEOUT))
@@ -231,20 +229,29 @@ fn run_workload(
         route,
         shared: &shared,
         encoding,
-        scope,
-        schedule: None,
+        partitioner: &partitioner(plan, spread, route),
+        options,
+        rate: plan.rate,
         quota: None,
     };
     let ran = match plan.workload {
-        Workload::Consume => replay(&job, &cursors, observer),
+        Workload::Consume => consume(&job, &cursors, observer),
         Workload::Produce | Workload::Both | Workload::EndToEnd => live(&job, &cursors, observer),
     };
     drop(idle);
-    Ok(Outcome {
-        batch_records: batches.records,
-        batch_bytes: ByteCount(batches.batch_bytes),
-        ..ran?
-    })
+    ran
+}
+
+/// Returns the run's partitioner. An end-to-end run has a single fetch in flight, so it uses the
+/// partitions of one leader, or only one partition if leaders can change.
+fn partitioner(plan: &Plan, spread: Option<&KeySpread>, route: &Route) -> Partitioner {
+    let all = Partitioner::new(plan, spread, |_| true);
+    if plan.workload != Workload::EndToEnd {
+        return all;
+    }
+    let first = all.partitions()[0];
+    let has_same_leader = |it| !plan.follows() && route.leader_of(it) == route.leader_of(first);
+    Partitioner::new(plan, spread, |it| it == first || has_same_leader(it))
 }
 
 /// Runs a producing workload, with or without tailing consumers, then verifies all records.
@@ -255,7 +262,7 @@ fn live(
 ) -> Result<Outcome, LoadError> {
     let plan = job.plan;
     let filled = match plan.backlog.0 {
-        0 => Vec::new(),
+        0 => ProducerResult::default(),
         _ => fill(
             job,
             plan.backlog,
@@ -263,13 +270,7 @@ fn live(
             observer,
         )?,
     };
-    let (records, now) = (job.batches.records, job.shared.now_ns());
-    let schedule = plan
-        .rate
-        .map(|rate| Schedule::new(plan, job.route, rate, records, now))
-        .map(|it| it.sticky(plan, job.scope.is_sticky(plan)));
     let job = Job {
-        schedule: schedule.as_ref(),
         quota: quota(job),
         ..*job
     };
@@ -279,7 +280,7 @@ fn live(
         Workload::Both if plan.joins => {
             let task = match plan.backlog.0 {
                 0 => GroupTask::Follow,
-                _ => GroupTask::CatchUp(acknowledged(&job, &filled)),
+                _ => GroupTask::CatchUp(filled.totals.records),
             };
             let results = driver.with_groups(cursors, task, observer);
             return verify_groups(&job, driver, results, filled, cursors, observer);
@@ -289,7 +290,6 @@ fn live(
         }
     };
     let mut outcome = std::mem::take(&mut driver.outcome);
-    let mut ledger = build_ledger(&job, produced, &mut outcome);
     // Every group has read the same streams.
     let mut readings: BTreeMap<u32, ReadHistory> = BTreeMap::new();
     for (group, end) in consumed {
@@ -297,7 +297,7 @@ fn live(
         outcome.failure = outcome.failure.take().or(end.failure);
         readings.entry(group).or_default().absorb(end.reading);
     }
-    close_measurement(&job, &driver, &mut outcome);
+    let mut ledger = close_measurement(&driver, produced, &mut outcome);
     read_back(&job, &mut ledger, cursors, &mut outcome, observer)?;
     for reading in readings.into_values() {
         outcome.verdict.add_wrongs(reading.verify(&ledger, false));
@@ -305,46 +305,37 @@ fn live(
     Ok(outcome)
 }
 
-/// Returns the records per lane, if the run has a fixed record count.
+/// Returns the records per producer, if the run has a fixed record count.
 fn quota(job: &Job<'_>) -> Option<u64> {
-    let lanes = match job.plan.workload {
-        Workload::EndToEnd => 1,
+    let Length::Records(records) = job.plan.length else {
+        return None;
+    };
+    let each = match job.plan.workload {
+        Workload::EndToEnd => records,
         Workload::Produce | Workload::Both | Workload::Consume => {
-            let lanes = job.route.lanes_of(0..job.plan.producers).into_iter();
-            lanes.filter(|it| job.uses(*it)).count() as u64
+            records.div_ceil(job.plan.producers.into())
         }
     };
-    match job.plan.length {
-        Length::Records(records) => Some(records.div_ceil(lanes)),
-        Length::Time(_) => None,
-    }
+    Some(match job.options.batching {
+        Batching::Fixed => each.next_multiple_of(job.batches.records.into()),
+        Batching::Java | Batching::Librdkafka => each,
+    })
 }
 
-/// Sets the measurement's duration and, for an open loop, the achieved fraction of its rate.
-fn close_measurement(job: &Job<'_>, driver: &RunDriver<'_>, outcome: &mut Outcome) {
-    let since = driver.measuring_since;
+/// Adds the producers' results, the duration and the kept rate to `outcome`, and returns the ledger.
+fn close_measurement(
+    driver: &RunDriver<'_>,
+    produced: ProducerResult,
+    outcome: &mut Outcome,
+) -> Ledger {
+    let since_start = |ns| Duration::from_nanos(ns).saturating_sub(driver.measuring_since);
     // A run with a fixed record count ends at its last response.
-    if matches!(job.plan.length, Length::Records(_)) {
-        let last = Duration::from_nanos(outcome.produced.last_ns.max(outcome.consumed.last_ns));
-        outcome.elapsed = last.saturating_sub(since);
+    if matches!(driver.job.plan.length, Length::Records(_)) {
+        outcome.elapsed = since_start(produced.side.last_ns.max(outcome.consumed.last_ns));
     }
-    let Some(schedule) = job.schedule else {
-        return;
-    };
-    let lanes = job.route.lanes_of(0..job.plan.producers).into_iter();
-    let end_ns = match job.quota {
-        Some(_) => outcome.produced.last_ns,
-        None => (since + outcome.elapsed).as_nanos() as u64,
-    };
-    let measured = Measured {
-        schedule,
-        lanes: lanes.map(|it| (it, job.request_records(it))).collect(),
-        time: since.as_nanos() as u64..end_ns,
-    };
-    outcome.rate_kept = Some(match job.quota {
-        Some(quota) => measured.share_of_duration(quota),
-        None => measured.share_of_due(outcome.produced.records),
-    });
+    outcome.rate_kept = produced.rate_kept(&driver.job, since_start(produced.side.last_ns));
+    outcome.produced.absorb(&produced.side);
+    build_ledger(produced, outcome)
 }
 
 /// Verifies the log, and separately each group that tailed it.
@@ -352,18 +343,16 @@ fn verify_groups(
     job: &Job<'_>,
     mut driver: RunDriver<'_>,
     mut results: GroupResults,
-    filled: Vec<ProducerResult>,
+    filled: ProducerResult,
     cursors: &[PartitionCursor],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let mut outcome = std::mem::take(&mut driver.outcome);
-    let mut ledger = build_ledger(job, std::mem::take(&mut results.produced), &mut outcome);
-    for end in filled {
-        ledger.streams.extend(end.streams);
-    }
     outcome.consumed = std::mem::take(&mut results.consumed);
     outcome.failure = outcome.failure.take().or(results.failure.take());
-    close_measurement(job, &driver, &mut outcome);
+    let produced = std::mem::take(&mut results.produced);
+    let mut ledger = close_measurement(&driver, produced, &mut outcome);
+    ledger.streams.extend(filled.streams);
     read_back(job, &mut ledger, cursors, &mut outcome, observer)?;
     outcome.add_groups(results.verify(&ledger));
     Ok(outcome)
@@ -375,56 +364,52 @@ fn fill(
     bytes: ByteCount,
     producers: Range<u32>,
     observer: &mut dyn Observer,
-) -> Result<Vec<ProducerResult>, LoadError> {
+) -> Result<ProducerResult, LoadError> {
     observer.stage("filling the topic");
     let batches = bytes.0.div_ceil(job.batches.batch_bytes);
     let records = batches * u64::from(job.batches.records);
-    let lanes = job.route.lanes_of(producers);
     let filling = Shared::new();
     filling.enter(Phase::Measure);
     let fill = Job {
         shared: &filling,
-        scope: WindowScope::Leader,
-        quota: Some(records.div_ceil(lanes.len() as u64)),
+        options: Options {
+            scope: WindowScope::Leader,
+            ..job.options
+        },
+        rate: None,
+        quota: Some(records.div_ceil(producers.len() as u64)),
         ..*job
     };
-    let mut ends = thread::scope(|scope| join_producers(start_producers(scope, fill, lanes)));
-    let failure = ends.iter_mut().find_map(|end| {
-        let refusal = end.side.errors.keys().next().map(|&code| {
-            let request = "Produce";
-            LoadError::Refused { request, code }
-        });
-        end.failure.take().or(refusal)
+    let mut end = thread::scope(|scope| join_producers(start_producers(scope, fill, producers)));
+    let refusal = end.side.errors.keys().next().map(|&code| {
+        let request = "Produce";
+        LoadError::Refused { request, code }
     });
-    failure.map_or(Ok(ends), Err)
-}
-
-fn acknowledged(job: &Job<'_>, ends: &[ProducerResult]) -> u64 {
-    let batches = ends.iter().flat_map(|it| it.streams.values()).map(Vec::len);
-    batches.sum::<usize>() as u64 * u64::from(job.batches.records)
+    end.failure.take().or(refusal).map_or(Ok(end), Err)
 }
 
 /// Runs the consume workload: fills the topic, verifies it once, then reads it repeatedly.
-fn replay(
+fn consume(
     job: &Job<'_>,
     cursors: &[PartitionCursor],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let produced = fill(job, job.plan.fill, 0..job.plan.producers, observer)?;
-    let mut ledger = build_ledger(job, produced, &mut Outcome::default());
+    let mut outcome = Outcome::default();
+    let mut ledger = build_ledger(produced, &mut outcome);
     observer.stage("verifying the filled topic");
-    let verdict = check(job, &mut ledger, cursors)?;
+    outcome.verdict = verify(job, &mut ledger, cursors, Readers::of(job))?.0;
     let ends = ends(job.plan, job.route)?;
     if job.plan.joins {
-        return read_once(job, cursors, &ends, verdict, &ledger, observer);
+        return read_once(job, cursors, &ends, outcome, &ledger, observer);
     }
 
     observer.stage("reading the topic repeatedly");
     let filled = self::cursors(&starts(cursors), &ends);
     let mut driver = RunDriver::new(job);
+    driver.outcome = outcome;
     let read = driver.read_repeatedly(&filled, &ledger, observer);
     let mut outcome = driver.outcome;
-    outcome.verdict = verdict;
     for (end, faults) in read {
         outcome.consumed.absorb(&end.side);
         outcome.failure = outcome.failure.take().or(end.failure);
@@ -438,7 +423,7 @@ fn read_once(
     job: &Job<'_>,
     cursors: &[PartitionCursor],
     ends: &[i64],
-    verdict: Verdict,
+    outcome: Outcome,
     ledger: &Ledger,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
@@ -451,9 +436,9 @@ fn read_once(
         ..*job
     };
     let mut driver = RunDriver::new(&job);
+    driver.outcome = outcome;
     let mut results = driver.with_groups(cursors, GroupTask::ReadOnce(ends), observer);
     let mut outcome = std::mem::take(&mut driver.outcome);
-    outcome.verdict = verdict;
     outcome.consumed = std::mem::take(&mut results.consumed);
     outcome.failure = results.failure.take();
     let last = Duration::from_nanos(outcome.consumed.last_ns);
@@ -475,66 +460,28 @@ fn read_back(
         return Ok(());
     }
     observer.stage("reading everything back");
-    match check(job, ledger, cursors) {
-        Ok(verdict) => outcome.verdict = verdict,
+    match verify(job, ledger, cursors, Readers::of(job)) {
+        Ok((verdict, _)) => outcome.verdict = verdict,
         Err(error) if outcome.failure.is_some() => outcome.not_read_back = Some(error.to_string()),
         Err(error) => return Err(error),
+    }
+    if job.options.replays && outcome.holds() {
+        let wrongs = replay(job, ledger, cursors, observer)?;
+        outcome.verdict.add_wrongs(wrongs);
     }
     Ok(())
 }
 
-/// Verifies the stored records, reading from the current leaders.
-fn check(
-    job: &Job<'_>,
-    ledger: &mut Ledger,
-    cursors: &[PartitionCursor],
-) -> Result<Verdict, LoadError> {
-    with_current_leaders(job.plan, job.route, |route| {
-        check_at(&Job { route, ..*job }, ledger, cursors)
-    })
-}
-
-/// Verifies all retained records. Restarts from the new log start if retention overtakes the
-/// reader.
-fn check_at(
-    job: &Job<'_>,
-    ledger: &mut Ledger,
-    cursors: &[PartitionCursor],
-) -> Result<Verdict, LoadError> {
-    let mut tries = 1;
-    loop {
-        let mut starts = starts(cursors);
-        if job.plan.expires() {
-            starts = offsets(job.plan, job.route, EARLIEST)?;
-            ledger.log_starts = starts.clone();
-        }
-        let ends = ends(job.plan, job.route)?;
-        let checked = verify(job, ledger, &self::cursors(&starts, &ends));
-        ledger.log_starts.clear();
-        let is_gone = matches!(
-            checked,
-            Err(LoadError::Refused { code, .. }) if code == ErrorCode::OffsetOutOfRange as i16
-        );
-        if !(is_gone && job.plan.expires() && tries < VERIFY_ATTEMPTS_MAX) {
-            return checked;
-        }
-        tries += 1;
+/// Returns the ledger of the producers, and adds their failure and mean batch to `outcome`.
+fn build_ledger(produced: ProducerResult, outcome: &mut Outcome) -> Ledger {
+    let batches = produced.totals.batches.max(1);
+    outcome.batch_records = ((produced.totals.records + batches / 2) / batches) as u32;
+    outcome.batch_bytes = ByteCount(produced.totals.bytes / batches);
+    outcome.failure = produced.failure.or(outcome.failure.take());
+    Ledger {
+        streams: produced.streams,
+        log_starts: Vec::new(),
     }
-}
-
-/// Merges the producers' acknowledged offsets into a ledger, and their statistics into `outcome`.
-fn build_ledger(job: &Job<'_>, produced: Vec<ProducerResult>, outcome: &mut Outcome) -> Ledger {
-    let batch_records = u64::from(job.batches.records);
-    let mut ledger = Ledger {
-        batch_records,
-        ..Ledger::default()
-    };
-    for end in produced {
-        outcome.produced.absorb(&end.side);
-        outcome.failure = outcome.failure.take().or(end.failure);
-        ledger.streams.extend(end.streams);
-    }
-    ledger
 }
 
 fn starts(cursors: &[PartitionCursor]) -> Vec<i64> {

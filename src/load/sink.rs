@@ -4,10 +4,8 @@ use bytes::Bytes;
 
 use super::batch::{COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LAST_DELTA_AT, MAGIC_AT};
 use super::consumer::PartitionCursor;
-use super::ledger::{ReadHistory, RecordRange};
+use super::ledger::{ReadHistory, RecordRange, StoredBatch};
 use super::measure::Tally;
-use super::plan::PACKED_PER_STREAM;
-use super::route::BatchSlot;
 use super::sender::Job;
 use super::stamp::Stamp;
 use thalweg_base::crc::crc32c;
@@ -34,8 +32,8 @@ pub struct Sink<'a> {
     pub bytes: u64,
     pub reply_records: u64,
     pub reply_bytes: u64,
-    /// The record ranges in the current response, kept for open-loop latency.
-    arrived: Vec<RecordRange>,
+    /// The due times of the records in the current response. Open loop only.
+    arrived: Vec<u32>,
     pub refused: Option<i16>,
     /// The indices of the cursors that the current response has advanced.
     pub moved: Vec<usize>,
@@ -93,25 +91,7 @@ impl<'a> Sink<'a> {
 
     /// Records the latency from due time to `now_ns` for each record of the current response.
     pub fn latencies(&self, now_ns: u64, tally: &mut Tally<'_>) {
-        let Some(schedule) = self.job.schedule else {
-            return;
-        };
-        let batch_records = u64::from(self.job.batches.records);
-        let partitions = self.job.plan.all_partitions() as u32;
-        for seen in &self.arrived {
-            // Backlog records have no due time.
-            if seen.stream / partitions >= self.job.plan.producers {
-                continue;
-            }
-            let slot = BatchSlot {
-                partition: seen.stream % partitions,
-                number: seen.first / batch_records,
-            };
-            let (lane, first) = schedule.first_record(seen.stream / partitions, slot);
-            for (latency, count) in schedule.latencies(lane, first..first + seen.count, now_ns) {
-                tally.latency(latency, count);
-            }
-        }
+        tally.latencies_since(&self.arrived, now_ns);
     }
 
     /// Records `count` consecutive records: a whole batch, unless the broker rewrote it.
@@ -119,30 +99,34 @@ impl<'a> Sink<'a> {
         if stamp.stream % self.job.plan.all_partitions() as u32 != partition {
             self.reading.misplaced(partition, offset, -1);
         }
-        let first = stamp.number * u64::from(self.job.batches.records) + u64::from(stamp.index);
-        let seen = RecordRange {
+        self.reading.records(RecordRange {
             stream: stamp.stream,
-            first,
+            first: stamp.position,
             count,
-        };
-        self.reading.records(seen);
-        if self.job.schedule.is_some() {
-            self.arrived.push(seen);
-        }
+        });
     }
 
-    /// Decompresses a batch and returns each record's stamp, or `None` if invalid. Batch numbers
-    /// are stored modulo 16, and resolved against the stream's next expected number.
+    fn note_offset(&mut self, first: Stamp, count: u64, offset: i64) {
+        let batch = StoredBatch {
+            first: first.position,
+            count,
+            offset,
+        };
+        self.reading.batch_at(first.stream, batch);
+    }
+
+    /// Decompresses a batch and returns each record's stamp, or `None` if invalid. Positions that
+    /// repeat in a cycle are resolved against the stream's next expected one.
     fn decompress_stamps(&self, bytes: &[u8]) -> Vec<Option<Stamp>> {
         let limit = bytes.len().saturating_mul(GROWTH_MAX);
         let Ok(records) = records(&Bytes::copy_from_slice(bytes), limit) else {
             return Vec::new();
         };
-        let batch_records = u64::from(self.job.batches.records);
         let stamp = |record: Record| {
             let mut stamp = Stamp::read_checked(record.value.as_deref()?)?;
-            let next = self.reading.next(stamp.stream) / batch_records;
-            stamp.number = nearest(next, stamp.number, PACKED_PER_STREAM);
+            if let Some(cycle) = self.job.batches.position_cycle() {
+                stamp.position = nearest(self.reading.next(stamp.stream), stamp.position, cycle);
+            }
             Some(stamp)
         };
         records.map(|it| it.ok().and_then(stamp)).collect()
@@ -155,8 +139,7 @@ impl<'a> Sink<'a> {
             Vec::new()
         };
         if let Some(Some(first)) = stamps.first() {
-            let offset = base - i64::from(first.index);
-            self.reading.batch_at(first.stream, first.number, offset);
+            self.note_offset(*first, count, base);
         }
         let missing = count.saturating_sub(stamps.len() as u64);
         if missing > 0 {
@@ -167,12 +150,21 @@ impl<'a> Sink<'a> {
 
     /// Records all `stamps`, merging consecutive records into ranges.
     fn note_all(&mut self, partition: u32, base: i64, stamps: impl Iterator<Item = Option<Stamp>>) {
+        let plan = self.job.plan;
+        // The streams from this one on are those of a backlog, whose records have no due time.
+        let first_untimed = match self.job.rate {
+            Some(_) => plan.producers * plan.all_partitions() as u32,
+            None => 0,
+        };
         let mut run: Option<(Stamp, u64)> = None;
         for (offset, stamp) in (base..).zip(stamps) {
             let Some(stamp) = stamp else {
                 self.reading.corrupt(1, partition, offset);
                 continue;
             };
+            if stamp.stream < first_untimed {
+                self.arrived.push(stamp.due_us);
+            }
             run = match run {
                 Some((first, count)) if first.is_followed(count, stamp) => Some((first, count + 1)),
                 other => {
@@ -243,8 +235,7 @@ impl<'a> Sink<'a> {
             self.reading.corrupt(count, partition, base);
             return;
         };
-        self.reading
-            .batch_at(first.stream, first.number, base - i64::from(first.index));
+        self.note_offset(first, count, base);
         if bytes.len() == total {
             self.check_whole(partition, base, count, bytes);
         } else {
@@ -255,8 +246,7 @@ impl<'a> Sink<'a> {
 
 impl Stamp {
     fn is_followed(self, count: u64, next: Self) -> bool {
-        (self.stream, self.number) == (next.stream, next.number)
-            && u64::from(self.index) + count == u64::from(next.index)
+        self.stream == next.stream && self.position + count == next.position
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the load engine against stub brokers with injected faults.
 
+mod batching;
 mod client;
 mod cluster;
 mod follow;

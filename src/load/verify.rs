@@ -4,25 +4,80 @@ use std::thread;
 
 use super::LoadError;
 use super::consumer::{Assignment, ConsumerResult, PartitionCursor, consume};
+use super::follow::{ends, offsets, with_current_leaders};
 use super::ledger::{Ledger, ReadHistory, Verdict};
-use super::measure::{Phase, Shared};
+use super::measure::{Phase, Shared, Side};
 use super::responses::Depth;
 use super::sender::Job;
+use thalweg_client::EARLIEST;
+use thalweg_wire::ErrorCode;
 
-/// The number of verifying readers. Kept low, since they usually share a machine with the broker.
-const READERS: usize = 2;
+/// Maximum verification attempts while retention is deleting records.
+const ATTEMPTS_MAX: u32 = 10;
 
-/// Reads every partition to its end and verifies every record against `ledger`.
+/// The number of consumers, and of fetches in flight on each connection.
+#[derive(Clone, Copy)]
+pub struct Readers {
+    pub count: usize,
+    pub window: u32,
+}
+
+impl Readers {
+    /// The readers of an unmeasured read. They are few, since they may share the broker's machine.
+    pub fn of(job: &Job<'_>) -> Self {
+        Self {
+            count: 2,
+            window: job.plan.in_flight,
+        }
+    }
+}
+
+/// Reads the retained records from `cursors` on at their current leaders, and verifies them against
+/// `ledger`. Restarts from the new log start if retention overtakes a reader.
 pub fn verify(
+    job: &Job<'_>,
+    ledger: &mut Ledger,
+    cursors: &[PartitionCursor],
+    readers: Readers,
+) -> Result<(Verdict, Side), LoadError> {
+    let mut attempts = 1;
+    loop {
+        let checked = with_current_leaders(job.plan, job.route, |route| {
+            if job.plan.expires() {
+                ledger.log_starts = offsets(job.plan, route, EARLIEST)?;
+            }
+            let ends = ends(job.plan, route)?;
+            let mut cursors = cursors.to_vec();
+            for cursor in &mut cursors {
+                let at = cursor.partition as usize;
+                cursor.next = (cursor.next).max(ledger.log_starts.get(at).map_or(0, |it| *it));
+                cursor.end = ends[at];
+            }
+            read(&Job { route, ..*job }, ledger, &cursors, readers)
+        });
+        ledger.log_starts.clear();
+        let is_gone = matches!(
+            checked,
+            Err(LoadError::Refused { code, .. }) if code == ErrorCode::OffsetOutOfRange as i16
+        );
+        if !(is_gone && job.plan.expires() && attempts < ATTEMPTS_MAX) {
+            return checked;
+        }
+        attempts += 1;
+    }
+}
+
+fn read(
     job: &Job<'_>,
     ledger: &Ledger,
     cursors: &[PartitionCursor],
-) -> Result<Verdict, LoadError> {
+    readers: Readers,
+) -> Result<(Verdict, Side), LoadError> {
     let shared = Shared::new();
     shared.enter(Phase::Measure);
     let job = &Job {
         shared: &shared,
-        schedule: None,
+        rate: None,
         quota: None,
         ..*job
     };
@@ -31,21 +86,23 @@ pub fn verify(
             let assignment = Assignment {
                 depth: Depth::Whole,
                 to_the_end: true,
-                window: job.plan.in_flight,
+                window: readers.window,
                 ..share
             };
             scope.spawn(move || consume(job, assignment))
         };
-        let shares = Assignment::distribute(job.route, cursors, READERS);
+        let shares = Assignment::distribute(job.route, cursors, readers.count);
         let readers = Vec::from_iter(shares.into_iter().map(start));
         readers.into_iter().map(ConsumerResult::join).collect()
     });
     let mut reading = ReadHistory::default();
+    let mut side = Side::default();
     for end in ends {
         if let Some(failure) = end.failure {
             return Err(failure);
         }
         reading.absorb(end.reading);
+        side.absorb(&end.side);
     }
-    Ok(reading.verify(ledger, true))
+    Ok((reading.verify(ledger, true), side))
 }

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
-use thalweg_load::{Length, Plan, WindowScope};
+use thalweg_load::{Length, Plan};
 use thalweg_runtime::probe::{self, DeviceProbe, DirectIo};
 use thalweg_runtime::real::Stopper;
 
@@ -206,7 +206,8 @@ fn load(
     plan.length = Length::Time(Duration::from_secs(seconds));
     let mut monitor = Monitor::new(broker, plan.warm_up.as_secs() + seconds);
     let connector = Connector::plaintext();
-    let outcome = thalweg_load::run_as(&plan, WindowScope::Leader, &connector, &mut monitor);
+    let options = thalweg_load::Options::default();
+    let outcome = thalweg_load::run_with(&plan, options, &connector, &mut monitor);
     monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
     if !outcome.holds() {

@@ -1,111 +1,103 @@
-use super::*;
+use bytes::Bytes;
 
-fn spec(sizes: &[usize], batch_bytes: usize) -> BatchSpec {
-    BatchSpec {
-        sizes: sizes.iter().map(|it| (*it, 1)).collect(),
-        batch_bytes,
-        records_max: u32::MAX,
-        text: false,
-        seed: 7,
+use super::*;
+use crate::RecordSizes;
+use crate::batch_pool::BatchPool;
+use crate::encoding::Encoding;
+use thalweg_base::ByteCount;
+use thalweg_wire::batch::{BatchHeader, check_produced, records};
+use thalweg_wire::partitioner::partition_of;
+
+fn plan(sizes: &[(u64, u32)]) -> Plan {
+    let sizes = sizes.iter().map(|it| (ByteCount(it.0), it.1));
+    Plan {
+        record_bytes: RecordSizes::Weighted(sizes.collect()),
+        rate: Some(1),
+        ..Plan::new(([127, 0, 0, 1], 1).into(), "t")
     }
 }
 
-fn template(sizes: &[usize], batch_bytes: usize) -> BatchTemplate {
-    BatchTemplate::new(&spec(sizes, batch_bytes), |_| None::<[u8; 0]>)
+/// Encodes a batch of stream 8, which belongs to partition 2. Record `n` is due at `n` us.
+fn encode(pool: &BatchPool<'_>, first: u64, count: u32) -> Bytes {
+    let batch = BatchContent {
+        stream: 8,
+        first,
+        count,
+        due_us: &Vec::from_iter(0..count),
+    };
+    let mut out = Vec::new();
+    let mut encoder = pool.encoder(Some(ProducerId { id: 7, epoch: 1 }));
+    let size = encoder.push(&mut out, Encoding::Plain, batch);
+    assert_eq!(out.len(), 4 + size as usize);
+    Bytes::from(out).slice(4..)
 }
 
-/// Checks that patching `template` yields the same checksums as computing them in full.
-fn check_patches(template: &BatchTemplate) {
-    let mut bytes = template.bytes().to_vec();
-    let mut now = BatchId::default();
-    for (stream, number) in [(1, 0), (1, 1), (70_000, 1 << 33), (0, 0), (9, 255)] {
-        let next = BatchId { stream, number };
-        template.patch(&mut bytes, now, next);
-        now = next;
+#[test]
+fn a_batch_of_any_length_is_valid_and_has_stamps_and_the_keys_of_its_partition() {
+    for (keys, compression) in [
+        (Keys::None, Codec::None),
+        (Keys::Zipf(500), Codec::None),
+        (Keys::Uniform(500), Codec::Lz4),
+    ] {
+        let plan = Plan {
+            keys,
+            compression,
+            ..plan(&[(20, 3), (63, 3), (64, 3), (1_000, 1)])
+        };
+        let spread = keys.spread(plan.partitions);
+        let pool = BatchPool::new(&plan, spread.as_ref(), 100);
+        for count in 1..=pool.records {
+            let first = u64::from(count) << 30;
 
-        let crc = crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes();
-        assert_eq!(
-            bytes[CRC_AT..CRC_DATA_AT],
-            crc,
-            "{} records",
-            template.records
-        );
-        let mut records = thalweg_wire::batch::records(&bytes.clone().into(), bytes.len()).unwrap();
-        for index in 0..template.records {
-            let record = records.next().unwrap().unwrap();
-            let stamp = Stamp::read_checked(&record.value.unwrap());
-            assert_eq!(
-                stamp,
-                Some(Stamp {
-                    stream,
-                    number,
-                    index
-                })
-            );
+            let batch = encode(&pool, first, count);
+
+            check_produced(&batch).unwrap();
+            let found = Vec::from_iter(records(&batch, 1 << 20).unwrap().flatten());
+            assert_eq!(found.len(), count as usize);
+            for (index, record) in (0..).zip(found) {
+                let expected = Stamp {
+                    stream: 8,
+                    position: first + u64::from(index),
+                    due_us: index,
+                };
+                assert_eq!(Stamp::read_checked(&record.value.unwrap()), Some(expected));
+                let partition = record.key.map(|it| partition_of(&it, 6));
+                assert_eq!(partition, spread.as_ref().map(|_| 2));
+            }
         }
     }
 }
 
 #[test]
-fn a_patched_batch_has_the_checksums_of_a_newly_encoded_one() {
-    check_patches(&template(&[100], 65_536));
-    check_patches(&template(&[20], 100));
-    check_patches(&template(&[1_024], 1 << 20));
-    check_patches(&template(&[21], 9_000));
+fn batches_of_one_record_have_sizes_by_their_weights() {
+    let plan = plan(&[(100, 9), (1_000, 1)]);
+    let pool = BatchPool::new(&plan, None, u32::MAX);
+
+    let long = (0..2_000).filter(|it| encode(&pool, *it, 1).len() > 1_000);
+
+    assert!((100..300).contains(&long.count()));
 }
 
 #[test]
-fn a_patched_batch_with_keys_or_mixed_sizes_has_correct_checksums() {
-    check_patches(&template(&[100, 20, 333], 16_384));
-    let keyed = BatchTemplate::new(&spec(&[50, 60], 8_192), |it| {
-        Some((it.next_u64() as u32).to_be_bytes())
-    });
-    check_patches(&keyed);
-}
+fn idempotent_sequence_numbers_count_records_and_wrap() {
+    let plan = plan(&[(100, 1)]);
+    let pool = BatchPool::new(&plan, None, 9);
 
-#[test]
-fn the_lengths_are_the_same_whatever_the_keys() {
-    let spec = spec(&[50, 60, 700], 8_192);
-    let one = BatchTemplate::new(&spec, |_| Some(*b"one"));
-    let other = BatchTemplate::new(&spec, |_| Some(*b"two"));
+    for (first, sequence) in [(0, 0), (27, 27), ((1 << 31) + 4, 4)] {
+        let header = BatchHeader::parse(&encode(&pool, first, 9)).unwrap();
 
-    assert_eq!(one.offsets, other.offsets);
-}
-
-#[test]
-fn a_batch_respects_the_record_limit() {
-    let few = BatchSpec {
-        records_max: 3,
-        ..spec(&[100], 64 << 10)
-    };
-
-    assert_eq!(BatchTemplate::new(&few, |_| None::<[u8; 0]>).records, 3);
-}
-
-#[test]
-fn idempotent_sequence_numbers_count_records() {
-    let template = template(&[100], 16 << 10);
-    let mut bytes = template.bytes().to_vec();
-    set_producer(&mut bytes, ProducerId { id: 9, epoch: 3 }, 0);
-    let records = u64::from(template.records);
-    let numbers = [0, 1, 2, 70_000, (1 << 31) / records + 1];
-    for pair in numbers.windows(2) {
-        template.patch_sequence(&mut bytes, pair[0], pair[1]);
-
-        let sequence = (pair[1] * records % (1 << 31)) as u32;
-        assert_eq!(bytes[SEQUENCE_AT..COUNT_AT], sequence.to_be_bytes());
-        assert_eq!(
-            bytes[CRC_AT..CRC_DATA_AT],
-            crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes()
-        );
+        assert_eq!((header.producer_id, header.base_sequence), (7, sequence));
     }
 }
 
 #[test]
-fn a_batch_is_filled_up_to_its_size_limit() {
-    let template = template(&[100], 64 << 10);
+fn a_batch_is_filled_up_to_its_limits_and_has_at_least_one_record() {
+    let small = plan(&[(100, 1)]);
+    let large = plan(&[(100_000, 1)]);
 
-    let slack = 65_536 - template.bytes().len();
+    let full = BatchPool::new(&small, None, u32::MAX);
 
-    assert!(slack < 111, "{slack}");
+    assert!((65_536 - 110..=65_536).contains(&full.batch_bytes));
+    assert_eq!(BatchPool::new(&small, None, 3).records, 3);
+    assert_eq!(BatchPool::new(&large, None, 3).records, 1);
 }

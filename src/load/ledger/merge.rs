@@ -18,7 +18,7 @@ impl ReadHistory {
         let mut generations: BTreeMap<i32, HashMap<u32, Ranges>> = BTreeMap::new();
         for (generation, part) in parts {
             whole.verdict.absorb(part.verdict);
-            whole.offsets.extend(part.offsets);
+            whole.add_offsets(part.offsets);
             let streams = generations.entry(generation).or_default();
             for (stream, reading) in part.streams {
                 let twice = add(streams.entry(stream).or_default(), reading.covered());
@@ -108,11 +108,7 @@ mod tests {
 
     /// Returns a ledger with ten batches of ten records.
     fn ledger() -> Ledger {
-        Ledger {
-            batch_records: 10,
-            streams: [(STREAM, (0..10).map(|it| it * 10).collect())].into(),
-            ..Ledger::default()
-        }
+        super::super::tests::ledger_of(0..10)
     }
 
     #[test]

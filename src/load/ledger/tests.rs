@@ -4,11 +4,24 @@ const STREAM: u32 = 3;
 
 /// Returns a ledger with five acknowledged batches of ten records.
 fn ledger() -> Ledger {
-    let offsets = (0..5).map(|number| number * 10).collect();
-    Ledger {
-        batch_records: 10,
-        streams: HashMap::from([(STREAM, offsets)]),
-        ..Ledger::default()
+    ledger_of(0..5)
+}
+
+/// Returns a ledger in which the batches of ten records with these numbers are acknowledged.
+pub fn ledger_of(numbers: impl IntoIterator<Item = u64>) -> Ledger {
+    let mut ledger = Ledger::default();
+    for number in numbers {
+        let log = ledger.streams.entry(STREAM).or_default();
+        log.push(batch(number * 10, number as i64 * 10));
+    }
+    ledger
+}
+
+fn batch(first: u64, offset: i64) -> StoredBatch {
+    StoredBatch {
+        first,
+        count: 10,
+        offset,
     }
 }
 
@@ -68,8 +81,7 @@ fn a_record_that_comes_late_is_reordered_and_not_lost() {
 
 #[test]
 fn a_rejected_batch_may_be_missing() {
-    let mut ledger = ledger();
-    ledger.streams.get_mut(&STREAM).unwrap()[2] = NOT_ACKNOWLEDGED;
+    let ledger = ledger_of([0, 1, 3, 4]);
 
     let verdict = check(&ledger, &[(0, 20), (30, 20)]);
 
@@ -80,7 +92,7 @@ fn a_rejected_batch_may_be_missing() {
 #[test]
 fn an_offset_that_was_not_the_acknowledged_one_is_misplaced() {
     let mut reading = ReadHistory::default();
-    reading.batch_at(STREAM, 1, 11);
+    reading.batch_at(STREAM, batch(10, 11));
     reading.records(RecordRange {
         stream: STREAM,
         first: 0,

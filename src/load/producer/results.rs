@@ -1,0 +1,173 @@
+//! Records what happens to the batches of one thread's producers.
+
+use std::time::Duration;
+
+use super::accumulator::Batch;
+use crate::LoadError;
+use crate::ledger::{BatchLog, StoredBatch};
+use crate::measure::{Side, Tally};
+use crate::responses::Produced;
+use crate::route::Numbering;
+use crate::sender::Job;
+use crate::stamp::waited_ns;
+use thalweg_base::IdMap;
+
+/// The wait, beyond the linger, after which a record that is unacknowledged at the end of a run
+/// counts against the rate. Younger records are in flight in a healthy run too.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The results of some producers, even if they failed.
+#[derive(Default)]
+pub struct ProducerResult {
+    pub side: Side,
+    /// The acknowledged batches of each stream to which any batch was sent.
+    pub streams: IdMap<u32, BatchLog>,
+    pub totals: Totals,
+    pub failure: Option<LoadError>,
+}
+
+/// Counts over all phases of a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    /// The acknowledged batches, and their records and bytes.
+    pub batches: u64,
+    pub records: u64,
+    pub bytes: u64,
+    /// The records that were unacknowledged for longer than the grace period when the run stopped.
+    pub late: u64,
+}
+
+impl ProducerResult {
+    pub fn failed(error: LoadError) -> Self {
+        Self {
+            failure: Some(error),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the results of other producers.
+    pub fn absorb(&mut self, other: Self) {
+        self.side.absorb(&other.side);
+        self.streams.extend(other.streams);
+        self.totals.batches += other.totals.batches;
+        self.totals.records += other.totals.records;
+        self.totals.bytes += other.totals.bytes;
+        self.totals.late += other.totals.late;
+        self.failure = self.failure.take().or(other.failure);
+    }
+
+    /// Returns the fraction of an open loop's rate that was kept. Records per second would mislead
+    /// in a short run, which ends with many of its records in flight.
+    pub fn rate_kept(&self, job: &Job<'_>, elapsed: Duration) -> Option<f64> {
+        let rate = job.rate? as f64;
+        let records = self.side.records as f64;
+        let missed = match job.quota {
+            Some(_) => rate * elapsed.saturating_sub(grace(job)).as_secs_f64() - records,
+            None => self.totals.late as f64,
+        };
+        Some(if missed > 0.0 {
+            records / (records + missed)
+        } else {
+            1.0
+        })
+    }
+}
+
+fn grace(job: &Job<'_>) -> Duration {
+    GRACE + job.plan.linger
+}
+
+pub struct Recorder<'a> {
+    job: Job<'a>,
+    pub tally: Tally<'a>,
+    pub totals: Totals,
+    streams: IdMap<u32, BatchLog>,
+}
+
+impl<'a> Recorder<'a> {
+    pub fn new(job: &Job<'a>) -> Self {
+        Self {
+            job: *job,
+            tally: Tally::new(job.shared, &job.shared.produced),
+            totals: Totals::default(),
+            streams: IdMap::default(),
+        }
+    }
+
+    /// Records a response, which has one of `results` for each batch of `request`.
+    pub fn on_response(
+        &mut self,
+        producer: u32,
+        request: &[(Batch, u32)],
+        results: &[Produced],
+        now_ns: u64,
+    ) {
+        let before = self.totals;
+        for ((batch, bytes), result) in request.iter().zip(results) {
+            let log = self.log_of(producer, batch);
+            if result.code != 0 {
+                self.tally.error(result.code);
+                continue;
+            }
+            log.push(StoredBatch {
+                first: batch.first,
+                count: batch.count.into(),
+                offset: result.base_offset,
+            });
+            self.totals.batches += 1;
+            self.totals.records += u64::from(batch.count);
+            self.totals.bytes += u64::from(*bytes);
+        }
+        let records = self.totals.records - before.records;
+        let bytes = self.totals.bytes - before.bytes;
+        if self.tally.reply(now_ns, records, bytes) {
+            let accepted = request.iter().zip(results).filter(|it| it.1.code == 0);
+            accepted.for_each(|((batch, _), _)| self.record_latencies(batch, now_ns));
+        }
+    }
+
+    fn record_latencies(&mut self, batch: &Batch, now_ns: u64) {
+        if batch.due_us.is_empty() {
+            let sent_ns = batch.sent_ns.unwrap_or(now_ns);
+            return self.tally.latency(now_ns - sent_ns, batch.count.into());
+        }
+        self.tally.latencies_since(&batch.due_us, now_ns);
+        if let Some(since_stop_ns) = now_ns.checked_sub(self.job.shared.stopped_ns()) {
+            let late_ns = since_stop_ns + grace(&self.job).as_nanos() as u64;
+            let is_late = |due_us: &u32| waited_ns(*due_us, now_ns) > late_ns;
+            self.totals.late += batch.due_us.partition_point(is_late) as u64;
+        }
+    }
+
+    /// Records a batch that will never be acknowledged. A broker may have it if it was sent.
+    pub fn on_abandoned(&mut self, producer: u32, batch: &Batch, now_ns: u64) {
+        if batch.sent_ns.is_some() {
+            self.log_of(producer, batch);
+        }
+        for due_us in &batch.due_us {
+            self.on_unacknowledged(waited_ns(*due_us, now_ns), 1);
+        }
+    }
+
+    /// Records `count` records that had waited for `ns` when the run ended without them.
+    pub fn on_unacknowledged(&mut self, ns: u64, count: u64) {
+        if Duration::from_nanos(ns) > grace(&self.job) {
+            self.totals.late += count;
+            self.tally.overdue(ns, count);
+        }
+    }
+
+    fn log_of(&mut self, producer: u32, batch: &Batch) -> &mut BatchLog {
+        let stream = Numbering::of(self.job.plan).stream(producer, batch.partition);
+        self.streams.entry(stream).or_default()
+    }
+
+    pub fn finish(self, failure: Option<LoadError>) -> ProducerResult {
+        ProducerResult {
+            side: self.tally.finish(),
+            streams: self.streams,
+            totals: self.totals,
+            failure,
+        }
+    }
+}
