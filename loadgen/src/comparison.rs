@@ -133,6 +133,22 @@ pub const READ_BYTES: Figure = Figure {
     name: "disk bytes read per byte consumed",
     of: |it| it.broker.read_bytes_per_byte,
 };
+pub const PARTITION_REPLAY: Figure = Figure {
+    name: "replay of one partition: ms",
+    of: |it| Some(1e3 * it.replays.first()?.seconds),
+};
+pub const PARTITION_REPLAY_BYTES: Figure = Figure {
+    name: "replay of one partition: disk bytes per byte",
+    of: |it| it.replays.first()?.disk_bytes_per_byte,
+};
+pub const TOPIC_REPLAY: Figure = Figure {
+    name: "replay of all partitions: ms",
+    of: |it| Some(1e3 * it.replays.get(1)?.seconds),
+};
+pub const TOPIC_REPLAY_BYTES: Figure = Figure {
+    name: "replay of all partitions: disk bytes per byte",
+    of: |it| it.replays.get(1)?.disk_bytes_per_byte,
+};
 pub const JAVA_REQUEST: Figure = Figure {
     name: "client's mean request latency ms",
     of: |it| it.java.as_ref()?.whole.request_mean,
@@ -190,7 +206,11 @@ pub const P99_OF_FLUSH: Figure = Figure {
     of: |it| it.shares?.p99_of_flush,
 };
 
-const ALL: [Figure; 34] = [
+const ALL: [Figure; 38] = [
+    PARTITION_REPLAY,
+    PARTITION_REPLAY_BYTES,
+    TOPIC_REPLAY,
+    TOPIC_REPLAY_BYTES,
     RECORDS,
     MEGABYTES,
     PRODUCERS,

@@ -26,6 +26,7 @@ mod html;
 mod java;
 mod kills;
 mod observer;
+mod replay;
 mod report;
 mod results;
 mod runs;

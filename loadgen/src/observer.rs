@@ -3,19 +3,23 @@
 
 mod cpu;
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use thalweg_load::{Latencies, Length, Observer, Outcome, Tick};
+use thalweg_client::Connector;
+use thalweg_load::{Latencies, Length, Observer, Outcome, Replay, Tick};
 
 pub use cpu::{JvmSample, StealSample};
 
+use crate::brokers::Nodes;
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};
 use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
+use crate::replay::{ReplayReport, evict};
 use crate::report::Report;
+use crate::settle::settle;
 use crate::timeline::TimelineRecorder;
 
 /// The sources for sampling a broker on this machine.
@@ -37,6 +41,11 @@ pub struct RunObserver<'a> {
     after: Samples,
     last: (Duration, u64, u64),
     timeline: Option<TimelineRecorder>,
+    /// The nodes that are restarted before each replay.
+    restarted: Option<(&'a mut Nodes, &'a Connector)>,
+    /// What the broker had read from disks when the current replay began.
+    read_before_replay: Option<u64>,
+    replays: Vec<ReplayReport>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -78,7 +87,16 @@ impl<'a> RunObserver<'a> {
             after: Samples::default(),
             last: (Duration::ZERO, 0, 0),
             timeline: None,
+            restarted: None,
+            read_before_replay: None,
+            replays: Vec::new(),
         }
+    }
+
+    /// Restarts `nodes` before each replay.
+    pub fn restarting(mut self, nodes: &'a mut Nodes, connector: &'a Connector) -> Self {
+        self.restarted = Some((nodes, connector));
+        self
     }
 
     /// Prepares the timeline of a run of `length`.
@@ -95,7 +113,9 @@ impl<'a> RunObserver<'a> {
     pub fn report(mut self, name: &str, broker: &str, outcome: &Outcome) -> Report {
         let resident = self.after.broker.map(resident_mib);
         let timeline = self.timeline.take().filter(|_| outcome.holds());
+        self.replays.retain(|_| outcome.holds());
         Report {
+            replays: std::mem::take(&mut self.replays),
             timeline: timeline.map(|it| it.finish(resident)).unwrap_or_default(),
             shared_cores: self.local.shared_cores(),
             ..Report::new(name, broker, outcome, self.finish())
@@ -172,6 +192,26 @@ impl Observer for RunObserver<'_> {
         if let Some(timeline) = &mut self.timeline {
             timeline.record(at, latencies, resident);
         }
+    }
+
+    fn before_replay(&mut self) -> io::Result<()> {
+        self.stage("emptying the caches");
+        if let Some((nodes, connector)) = &mut self.restarted {
+            nodes.restart_cleanly(connector).map_err(io::Error::other)?;
+            self.local.pids = nodes.pids();
+        }
+        if let Some(data) = &self.local.data {
+            evict(data)?;
+            settle(data, 0);
+        }
+        self.read_before_replay = read_bytes(&self.local.pids);
+        Ok(())
+    }
+
+    fn replayed(&mut self, replay: &Replay) {
+        let samples = self.read_before_replay.zip(read_bytes(&self.local.pids));
+        let disk_bytes = samples.and_then(|(before, after)| after.checked_sub(before));
+        self.replays.push(ReplayReport::new(replay, disk_bytes));
     }
 
     fn measuring_ends(&mut self) {

@@ -12,6 +12,8 @@ use crate::java::{JAVA_PIPELINE, JAVA_PRESET, is_java_preset};
 use crate::settings::{Kind, Settings};
 use crate::values::{KeyChoice, Lengths};
 
+pub const REPLAY: &str = "replay";
+
 pub struct Preset {
     pub name: &'static str,
     /// Presets with the same number are variants of one benchmark.
@@ -96,6 +98,18 @@ pub const PRESETS: &[Preset] = &[
         }),
     },
     Preset {
+        name: REPLAY,
+        scenario: 17,
+        about: "writes as pipeline does; then reads one partition, and all, with empty caches",
+        full: Full::Run(|| Settings {
+            workload: Some(Kind::Produce),
+            groups: None,
+            consumers: None,
+            replay: Some(true),
+            ..pipeline(50_000)
+        }),
+    },
+    Preset {
         name: "two-million",
         scenario: 1,
         about: "6 partitions, 100-byte records, 64 KiB batches",
@@ -173,14 +187,14 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "open-50k",
         scenario: 4,
-        about: "50,000 records/s whatever happens, batches of 8 records (160 us to fill)",
-        full: Full::Run(|| open_loop(960)),
+        about: "50,000 records/s whatever happens, with 160 us of linger (8 records)",
+        full: Full::Run(|| open_loop(0.16)),
     },
     Preset {
         name: "open-50k-batched",
         scenario: 4,
-        about: "50,000 records/s whatever happens, batches of 100 records (2 ms to fill)",
-        full: Full::Run(|| open_loop(11_000)),
+        about: "50,000 records/s whatever happens, with 2 ms of linger (100 records)",
+        full: Full::Run(|| open_loop(2.0)),
     },
     Preset {
         name: "steady-2m",
@@ -444,7 +458,7 @@ mod tests {
 
     #[test]
     fn every_scenario_of_the_benchmarks_has_a_preset() {
-        for scenario in 1..=15 {
+        for scenario in 1..=17 {
             assert!(
                 PRESETS.iter().any(|it| it.scenario == scenario),
                 "scenario {scenario}"

@@ -23,6 +23,7 @@ use crate::java::JavaReport;
 use crate::latency_step::Step;
 use crate::limits::{LimitRatios, MachineLimits};
 use crate::observer::Samples;
+use crate::replay::ReplayReport;
 use crate::timeline::Timeline;
 
 /// Percentiles in microseconds.
@@ -82,6 +83,9 @@ pub struct Report {
     pub topics_described_in_ms: Option<f64>,
     pub produced: Option<SideReport>,
     pub consumed: Option<SideReport>,
+    /// The cold reads of `--replay`: one partition, then all. Empty if verification failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replays: Vec<ReplayReport>,
     pub own_cpu_seconds_per_gb: Option<f64>,
     pub broker: BrokerReport,
     /// The results relative to the machine's limits, if those were measured.
@@ -157,6 +161,7 @@ impl Report {
             } else {
                 BrokerReport::default()
             },
+            replays: Vec::new(),
             shares: None,
             ledger: LedgerReport::new(outcome),
             groups: outcome.groups.iter().map(GroupReport::new).collect(),
@@ -275,6 +280,7 @@ impl Report {
         if let Some(cpu) = self.own_cpu_seconds_per_gb {
             let _ = writeln!(out, "  load generator {cpu:.2} CPU s/GB");
         }
+        self.replays.iter().for_each(|it| it.write(&mut out));
         self.ledger.write(&mut out);
         self.groups.iter().for_each(|it| it.write(&mut out));
         for (code, count) in &self.errors {

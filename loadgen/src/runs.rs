@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use thalweg_client::Connector;
-use thalweg_load::{Outcome, Plan, WindowScope, run_as};
+use thalweg_load::{Options, Outcome, Plan, run_with};
 
 pub use affinity::pin;
 pub use files::{Session, Subject, write, write_with};
@@ -126,14 +126,22 @@ impl RunArguments {
             .resolve_load(|probe| {
                 let plan = probe.plan(address, &fresh_topic("probe"));
                 let local = LocalBroker::default();
-                let (report, _) = measure("probe", &address.to_string(), &plan, connector, local)?;
+                let (report, _) = measure(
+                    "probe",
+                    &address.to_string(),
+                    &plan,
+                    connector,
+                    probe.options(),
+                    local,
+                )?;
                 report.produced_rate()
             })?;
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
         self.announce_defaults(&settings);
         let broker = self.name_of(address);
-        let (mut report, outcome) = measure(&name, &broker, &plan, connector, local)?;
+        let (mut report, outcome) =
+            measure(&name, &broker, &plan, connector, settings.options(), local)?;
         drop(pinned);
         let machine = self.machine_after(before)?;
         if let Some(machine) = &machine {
@@ -157,7 +165,7 @@ impl RunArguments {
         write_with(&self.output, &session, Subject::Rounds(&comparison))?;
         // The figures of a preset's small size mean nothing, and neither does its rate.
         let tolerance = (!self.smoke).then_some(self.rate_tolerance);
-        report.check(&plan, tolerance)
+        report.check(settings.options().batching, tolerance)
     }
 
     /// Runs each step of a search on a new topic.
@@ -182,7 +190,14 @@ impl RunArguments {
                 ..settings.clone()
             };
             let plan = step.plan(address, &fresh_topic(&name));
-            let measured = measure(&name, &broker, &plan, connector, self.local_broker());
+            let measured = measure(
+                &name,
+                &broker,
+                &plan,
+                connector,
+                step.options(),
+                self.local_broker(),
+            );
             let (report, outcome) = measured.inspect_err(|why| failures.push(why.clone()))?;
             reports.push(report.clone());
             outcomes.push(outcome);
@@ -277,23 +292,25 @@ pub fn measure(
     broker: &str,
     plan: &Plan,
     connector: &Connector,
+    options: Options,
     local: LocalBroker,
 ) -> Result<(Report, Outcome), String> {
     let watch = RunObserver::new(local, None);
-    measure_with(name, broker, plan, connector, WindowScope::Leader, watch)
+    measure_with(name, broker, plan, connector, options, watch)
 }
 
-/// Runs a plan with the given in-flight scope and observer, which may kill brokers.
+/// Runs a plan with the given observer, which may kill brokers.
 pub fn measure_with(
     name: &str,
     broker: &str,
     plan: &Plan,
     connector: &Connector,
-    scope: WindowScope,
+    options: Options,
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     watch.plan(plan.length);
-    let outcome = run_as(plan, scope, connector, &mut watch).map_err(|error| error.to_string())?;
+    let outcome =
+        run_with(plan, options, connector, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
         let why = "no record came through in the measured time: measure for longer (--seconds), or \
                    send more";
@@ -312,7 +329,14 @@ pub fn run_preset(
     let name = broker.to_string();
     let run = |settings: &Settings| {
         let plan = settings.plan(broker, &fresh_topic(preset.name));
-        let (report, _) = measure(preset.name, &name, &plan, connector, LocalBroker::default())?;
+        let (report, _) = measure(
+            preset.name,
+            &name,
+            &plan,
+            connector,
+            settings.options(),
+            LocalBroker::default(),
+        )?;
         Ok::<_, String>(report)
     };
     let settings = preset.settings(smoke);

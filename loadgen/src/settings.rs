@@ -39,6 +39,18 @@ impl Kind {
     }
 }
 
+/// How producers form batches and requests.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Batching {
+    /// Batches grow until they are sent, and a request has one for each partition of its broker
+    Java,
+    /// Batches grow until they are sent, and a request has one partition
+    Librdkafka,
+    /// All batches have one size, however slowly the broker responds
+    Fixed,
+}
+
 /// The optional settings of a run, as flags and as TOML keys of a workload file.
 #[derive(clap::Args, Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
@@ -76,10 +88,10 @@ pub struct Settings {
     /// none, uniform:COUNT or zipf:COUNT; keyed records go to the partition of their key
     #[arg(long)]
     pub keys: Option<KeyChoice>,
-    /// Compression codec; batches are compressed in advance, and values are text, not random bytes
+    /// Compression codec; values are then text, not random bytes
     #[arg(long, value_enum)]
     pub compression: Option<Compression>,
-    /// Batch size on the wire, filled with as many records as fit; k and m are binary
+    /// The size of a full batch, before compression; k and m are binary
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub batch_bytes: Option<u64>,
@@ -87,10 +99,17 @@ pub struct Settings {
     /// Otherwise every batch is full
     #[arg(long, value_parser = parse_milliseconds)]
     pub linger_ms: Option<f64>,
-    /// Batches in one request, each for another partition
+    /// How batches and requests are formed [default: java]
+    #[arg(long, value_enum)]
+    pub batching: Option<Batching>,
+    /// The most batches in one request, each for another partition
     #[arg(long)]
     pub request_batches: Option<u32>,
-    /// Producing connections
+    /// `request_batches` comes from a preset, which chose it for full batches.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub is_preset_request_batches: bool,
+    /// Producers, each with a connection to every leader
     #[arg(long)]
     pub producers: Option<u32>,
     /// Consuming connections of each group
@@ -115,7 +134,7 @@ pub struct Settings {
     /// Cores that the load generator's threads may run on; all if not given
     #[arg(long, value_delimiter = ',')]
     pub pin: Option<Vec<usize>>,
-    /// Requests in flight on each connection; not with --rate, which sends on schedule. By default
+    /// Requests in flight on each connection; 5 with --rate. Without either flag,
     /// a comparison divides the preset's value among a producer's connections
     #[arg(long)]
     pub in_flight: Option<u32>,
@@ -165,6 +184,9 @@ pub struct Settings {
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub fill: Option<u64>,
+    /// After producing, empty the broker's caches and read one partition, and likewise all
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    pub replay: Option<bool>,
     /// Maximum bytes of a Fetch response
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
@@ -196,6 +218,12 @@ impl Settings {
             batch_bytes: self.batch_bytes.or(other.batch_bytes),
             linger_ms: self.linger_ms.or(other.linger_ms),
             request_batches: self.request_batches.or(other.request_batches),
+            is_preset_request_batches: self
+                .request_batches
+                .map_or(other.is_preset_request_batches, |_| {
+                    self.is_preset_request_batches
+                }),
+            batching: self.batching.or(other.batching),
             producers: self.producers.or(other.producers),
             consumers: self.consumers.or(other.consumers),
             groups: self
@@ -228,6 +256,7 @@ impl Settings {
             records: self
                 .records
                 .or(other.records.filter(|_| self.seconds.is_none())),
+            replay: self.replay.or(other.replay),
             fill: self.fill.or(other.fill),
             fetch_bytes: self.fetch_bytes.or(other.fetch_bytes),
             fetch_partition_bytes: self.fetch_partition_bytes.or(other.fetch_partition_bytes),
@@ -248,7 +277,8 @@ impl Settings {
         merged.check_configs()?;
         let is_open = merged.rate.is_some() || merged.load.is_some();
         // Backlog consumers and the probe for `--load` do use the in-flight limit.
-        let has_window = merged.rate.is_none() || merged.backlog.is_some();
+        let is_fixed = merged.batching == Some(Batching::Fixed);
+        let has_window = !is_fixed || merged.rate.is_none() || merged.backlog.is_some();
         let only_produces = matches!(merged.workload, None | Some(Kind::Produce));
         let has_readers = self.consumers.or(self.groups).is_some_and(|it| it > 0);
         if only_produces && (has_readers || self.fan_out.is_some()) {
@@ -259,7 +289,15 @@ impl Settings {
                 "--linger-ms is for a run with --rate or --load: without them every batch is full"
             }
             (_, Some(_)) if !has_window => {
-                "--in-flight is for a run without --rate: with it a request is sent when it is due"
+                "--in-flight is not for fixed batches at a --rate: they are sent when they are due"
+            }
+            _ if merged.batching == Some(Batching::Librdkafka)
+                && self.request_batches > Some(1) =>
+            {
+                "--request-batches is not for --batching librdkafka, whose requests have one batch"
+            }
+            _ if merged.replay == Some(true) && merged.workload == Some(Kind::Consume) => {
+                "--replay follows a run that produces: use --workload produce or both"
             }
             _ => return Ok(()),
         };

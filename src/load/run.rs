@@ -239,7 +239,13 @@ fn run_workload(
         Workload::Produce | Workload::Both | Workload::EndToEnd => live(&job, &cursors, observer),
     };
     drop(idle);
-    ran
+    let mut outcome = ran?;
+    // The mean would hide the size of a batch that was refused as too large.
+    if outcome.batch_records == 0 || !outcome.produced.errors.is_empty() {
+        outcome.batch_records = batches.records;
+        outcome.batch_bytes = ByteCount(batches.batch_bytes);
+    }
+    Ok(outcome)
 }
 
 /// Returns the run's partitioner. An end-to-end run has a single fetch in flight, so it uses the

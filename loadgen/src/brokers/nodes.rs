@@ -63,6 +63,13 @@ impl Nodes {
         self.all.iter_mut().try_for_each(Broker::restart)
     }
 
+    /// Stops all nodes cleanly, starts them again, and waits until they are ready.
+    pub fn restart_cleanly(&mut self, connector: &Connector) -> Result<(), String> {
+        self.all.iter_mut().for_each(Broker::terminate);
+        self.restart()?;
+        self.await_ready(connector)
+    }
+
     pub fn count(&self) -> usize {
         self.all.len()
     }

@@ -54,6 +54,7 @@ pub fn two_million() -> Settings {
         record_bytes: Some(Lengths::from(100)),
         batch_bytes: Some(64 << 10),
         request_batches: Some(6),
+        is_preset_request_batches: true,
         producers: Some(1),
         in_flight: Some(5),
         is_preset_in_flight: true,
@@ -75,10 +76,11 @@ pub fn fetch(consumers: u32) -> Settings {
     }
 }
 
-pub fn open_loop(batch_bytes: u64) -> Settings {
+pub fn open_loop(linger_ms: f64) -> Settings {
     Settings {
         rate: Some(50_000),
-        batch_bytes: Some(batch_bytes),
+        batch_bytes: Some(16 << 10),
+        linger_ms: Some(linger_ms),
         request_batches: Some(1),
         seconds: Some(20.0),
         ..two_million()

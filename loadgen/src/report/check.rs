@@ -1,6 +1,6 @@
 //! Decides whether a single run succeeded, and suggests a remedy if not.
 
-use thalweg_load::{Plan, error_name};
+use thalweg_load::{Batching, error_name};
 use thalweg_wire::ErrorCode;
 
 use super::{Report, grouped};
@@ -12,7 +12,7 @@ const STALL_MS: f64 = 1_000.0;
 impl Report {
     /// Fails if the run is not valid, or missed its rate by more than `tolerance` percent, if
     /// given.
-    pub fn check(&self, plan: &Plan, tolerance: Option<f64>) -> Result<(), Failure> {
+    pub fn check(&self, batching: Batching, tolerance: Option<f64>) -> Result<(), Failure> {
         if !self.is_valid() {
             return Err(format!("the run does not hold{}", self.cause()).into());
         }
@@ -27,15 +27,17 @@ impl Report {
         }
         let stall_ms = self.produced.as_ref().and_then(|it| it.silence_ms_max);
         let stall_ms = stall_ms.unwrap_or(0.0);
-        // Real clients make larger batches when they fall behind. Ours are all of one size.
-        let advice = match plan.follows() {
-            _ if stall_ms > STALL_MS => format!("; a broker did not answer for {stall_ms:.0} ms"),
-            true => format!(
-                "; a partition has at most 5 batches of {} records in flight, and --linger-ms and \
-                 --batch-bytes set their size",
-                self.batch_records
-            ),
-            false => String::new(),
+        let advice = if stall_ms > STALL_MS {
+            format!("; a broker did not answer for {stall_ms:.0} ms")
+        } else if batching == Batching::Fixed {
+            "; fixed batches do not grow as those of real clients do: try --batching java"
+                .to_owned()
+        } else {
+            format!(
+                "; batches had {} bytes on average: if they were full, raise --batch-bytes, \
+                 --partitions or --producers",
+                self.batch_bytes
+            )
         };
         Err(Failure::missed_rate(format!(
             "the rate was missed: the producers kept {percent:.1} % of their schedule of {} \
@@ -75,8 +77,7 @@ mod tests {
         };
         report.ledger.holds = true;
         change(&mut report);
-        let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        report.check(&plan, tolerance).err()
+        report.check(Batching::Java, tolerance).err()
     }
 
     #[test]

@@ -76,6 +76,7 @@ impl Report {
         if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {
             all.push(format!("{:.0} % of CPU time was steal time", 100.0 * share));
         }
+        all.extend(self.replays.iter().filter_map(|it| it.warning()));
         if self.disk_was_busy {
             all.push("the disk was not idle when this run began".to_owned());
         }

@@ -20,7 +20,8 @@ const PARTITIONS_MAX: u64 = 500;
 /// Adds retention to the topic configs, unless the load needs all its records or sets its own.
 pub fn with_retention(mut settings: Settings) -> Settings {
     let plan = settings.plan((Ipv4Addr::LOCALHOST, 0).into(), "");
-    let needs_records = plan.workload == Workload::Consume || plan.backlog.0 > 0;
+    let needs_records =
+        plan.workload == Workload::Consume || plan.backlog.0 > 0 || settings.options().replays;
     let is_set = plan.expires() || plan.configs.iter().any(|it| it.0 == "segment.bytes");
     if needs_records || is_set || !(1..=PARTITIONS_MAX).contains(&plan.all_partitions()) {
         return settings;

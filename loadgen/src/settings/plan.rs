@@ -8,9 +8,9 @@ use std::time::Duration;
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
 use thalweg_load::admin::Admin;
-use thalweg_load::{Keys, Length, Plan, Workload};
+use thalweg_load::{Keys, Length, Options, Plan, Workload};
 
-use super::{Kind, Settings};
+use super::{Batching, Kind, Settings};
 use crate::runs::fresh_topic;
 use crate::values::Compression;
 
@@ -60,6 +60,7 @@ impl Settings {
         let seconds = self.seconds.unwrap_or(PROBE_SECONDS).min(PROBE_SECONDS);
         let full = rate_of(&Self {
             load: None,
+            replay: None,
             records: None,
             seconds: Some(seconds),
             ..self.clone()
@@ -91,18 +92,11 @@ impl Settings {
         let seconds = Duration::from_secs_f64(self.seconds.unwrap_or(10.0));
         let topics = self.topics.unwrap_or(base.topics);
         let keys = self.keys.map_or(base.keys, |it| it.0);
-        // Keyed and fixed-rate loads send one batch per request; several would take longer to fill.
-        let request_batches = match keys {
-            Keys::None if self.rate.is_none() => {
-                base.request_batches.min(partitions.saturating_mul(topics))
-            }
-            Keys::None | Keys::Uniform(_) | Keys::Zipf(_) => 1,
-        };
         let replicas = self.replicas.unwrap_or(base.replicas);
         let acks = if replicas > 1 { -1 } else { base.acks };
         let record_bytes = self.record_bytes.clone();
         let (groups, last_group_share) = self.groups(&base);
-        Plan {
+        self.with_requests(Plan {
             topics,
             partitions,
             replicas,
@@ -117,7 +111,6 @@ impl Settings {
                 .linger_ms
                 .map_or(base.linger, |it| Duration::from_secs_f64(it / 1e3)),
             batch_bytes: bytes(self.batch_bytes, base.batch_bytes),
-            request_batches: self.request_batches.unwrap_or(request_batches),
             producers: self.producers.unwrap_or(base.producers),
             consumers: self.consumers.unwrap_or(u32::from(reads)),
             groups,
@@ -127,7 +120,6 @@ impl Settings {
             backlog: bytes(self.backlog, base.backlog),
             lead: self.lead.map_or(base.lead, Duration::from_secs_f64),
             idle: self.idle.unwrap_or(base.idle),
-            in_flight: self.in_flight.unwrap_or(base.in_flight),
             acks: self.acks.unwrap_or(acks),
             idempotent: self.idempotent.unwrap_or(replicas > 1),
             rate: self.rate,
@@ -138,7 +130,44 @@ impl Settings {
             fetch_partition_bytes: bytes(self.fetch_partition_bytes, base.fetch_partition_bytes),
             seed: self.seed.unwrap_or(base.seed),
             ..base
-        }
+        })
+    }
+
+    /// Sets the batches per request and the requests in flight. A preset's values are meant for full
+    /// batches, so those of Kafka's producer replace them where batches grow.
+    fn with_requests(&self, mut plan: Plan) -> Plan {
+        let partitions = u32::try_from(plan.all_partitions()).unwrap_or(u32::MAX);
+        let grows = self.rate.is_some() && self.batching != Some(Batching::Fixed);
+        let default = match self.batching {
+            Some(Batching::Librdkafka) => 1,
+            Some(Batching::Fixed) if self.rate.is_some() || plan.keys != Keys::None => 1,
+            Some(Batching::Fixed) => plan.request_batches,
+            Some(Batching::Java) | None if grows => partitions,
+            Some(Batching::Java) | None => plan.full_batches_max(),
+        };
+        let names_client = matches!(self.batching, Some(Batching::Java | Batching::Librdkafka));
+        plan.request_batches = match self.request_batches {
+            Some(given) if !self.is_preset_request_batches => given,
+            Some(preset) if !grows && !names_client => preset.min(partitions),
+            _ => default.min(partitions),
+        };
+        let in_flight = self
+            .in_flight
+            .filter(|_| !(grows && self.is_preset_in_flight));
+        plan.in_flight = in_flight.unwrap_or(plan.in_flight);
+        plan
+    }
+
+    /// Returns how the engine runs the plan outside a comparison.
+    pub fn options(&self) -> Options {
+        let mut options = Options::default();
+        options.batching = match self.batching {
+            Some(Batching::Java) | None => thalweg_load::Batching::Java,
+            Some(Batching::Librdkafka) => thalweg_load::Batching::Librdkafka,
+            Some(Batching::Fixed) => thalweg_load::Batching::Fixed,
+        };
+        options.replays = self.replay == Some(true);
+        options
     }
 }
 

@@ -95,12 +95,17 @@ fn an_ineffective_setting_is_rejected_in_a_flag_but_not_in_a_preset() {
         in_flight: Some(2),
         ..Settings::default()
     };
+    let fixed = Settings {
+        batching: Some(Batching::Fixed),
+        ..in_flight.clone()
+    };
 
     for (flags, name, why) in [
         (&linger, "two-million", "--linger-ms is for a run with"),
         (&linger, "open-50k", ""),
         (&linger, "soak", ""),
-        (&in_flight, "open-50k", "--in-flight is for a run without"),
+        (&in_flight, "open-50k", ""),
+        (&fixed, "open-50k", "--in-flight is not for fixed"),
         (&in_flight, "two-million", ""),
         (&in_flight, "soak", ""),
         (&in_flight, "backlog", ""),
@@ -170,5 +175,31 @@ fn the_replicas_flag_replaces_only_the_acks_1_of_a_preset() {
 
         let plan = merged.plan(([127, 0, 0, 1], 9092).into(), "t");
         assert_eq!(plan.acks, expected, "{file:?} {preset} {replicas}");
+    }
+}
+
+#[test]
+fn growing_batches_have_the_requests_of_a_real_client_and_full_ones_those_of_their_preset() {
+    for (name, file, expected) in [
+        ("pipeline", "", (64, 5)),
+        ("pipeline", "batching = 'librdkafka'", (1, 5)),
+        ("pipeline", "request-batches = 2\nin-flight = 1", (2, 1)),
+        ("open-50k", "", (6, 5)),
+        ("open-50k", "batching = 'fixed'", (1, 5)),
+        ("batch-1k", "", (1, 64)),
+        ("batch-1k", "rate = 100", (6, 5)),
+        ("small-batches", "batching = 'java'", (100, 5)),
+        ("bulk", "batching = 'java'", (1, 5)),
+    ] {
+        let preset = crate::presets::Preset::named(name).unwrap().settings(false);
+        let merged = toml::from_str::<Settings>(file).unwrap().or(preset);
+
+        let plan = merged.plan(([127, 0, 0, 1], 9092).into(), "t");
+
+        assert_eq!(
+            (plan.request_batches, plan.in_flight),
+            expected,
+            "{name} {file}"
+        );
     }
 }

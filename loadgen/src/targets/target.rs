@@ -194,7 +194,15 @@ impl Target {
         settings: &Settings,
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
-        let scope = settings.scope_in_comparison();
+        let options_of = |settings: &Settings| {
+            let mut options = settings.options();
+            options.scope = settings.scope_in_comparison();
+            options
+        };
+        let options = options_of(settings);
+        if options.replays && kills.kill_every.is_some() {
+            return Err("a replay restarts brokers itself: leave out --kill-every".to_owned());
+        }
         let connector = &self.client.connector;
         let _pinned = pin(settings.pin.as_deref())?;
         let settings = match self.started {
@@ -207,17 +215,31 @@ impl Target {
         let settings = settings?.resolve_load(|probe| {
             let plan = probe.plan(self.address, &fresh_topic("probe"));
             let watch = RunObserver::new(LocalBroker::default(), None);
-            let (report, _) =
-                runs::measure_with("probe", &self.name, &plan, connector, scope, watch)?;
+            let (report, _) = runs::measure_with(
+                "probe",
+                &self.name,
+                &plan,
+                connector,
+                options_of(probe),
+                watch,
+            )?;
             report.produced_rate()
         });
         let plan = settings?.plan(self.address, &fresh_topic(name));
-        let nodes = self.started.as_mut();
-        let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
-        let watch = RunObserver::new(self.local.clone(), killer);
+        let watch = match self.started.as_mut() {
+            // Thalweg's cache is its own memory, which only a restart empties.
+            Some(nodes) if options.replays && self.is_thalweg => {
+                RunObserver::new(self.local.clone(), None).restarting(nodes, connector)
+            }
+            nodes => {
+                let killer =
+                    nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
+                RunObserver::new(self.local.clone(), killer)
+            }
+        };
         match Client::select(name, self.client_program.as_deref()) {
             Some(client) => client.measure(name, &self.name, &plan, &self.client, watch),
-            None => runs::measure_with(name, &self.name, &plan, connector, scope, watch),
+            None => runs::measure_with(name, &self.name, &plan, connector, options, watch),
         }
     }
 }
