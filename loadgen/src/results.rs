@@ -23,7 +23,7 @@ use crate::limits::Floor;
 use crate::numbers::{parse_rate, parse_seconds};
 use crate::output::{Output, check_writable, create_directory};
 use crate::perf_tools::APACHE_TOOLS;
-use crate::presets::Preset;
+use crate::presets::{Preset, REPLAY};
 use crate::report::Report;
 use crate::runs::{self, origin};
 use crate::scale::BASE_PRESET;
@@ -55,11 +55,12 @@ enum Participants {
 }
 
 /// The presets and their participants. Partition and core scaling are run separately.
-const SCHEDULE: [(&str, Participants); 32] = [
+const SCHEDULE: [(&str, Participants); 33] = [
     ("pipeline", Participants::All),
     ("pipeline-5k", Participants::All),
     ("pipeline-200k", Participants::All),
     ("pipeline-java", Participants::All),
+    (REPLAY, Participants::Defaults),
     (PICTURED, Participants::All),
     ("steady-1m", Participants::All),
     (JAVA_PRESET, Participants::All),

@@ -3,8 +3,9 @@
 use super::markup::{Cell, Html};
 use super::{brokers, distinct, runs_of};
 use crate::comparison::{
-    BROKER_CPU, Comparison, Figure, MAX, MEGABYTES, P50, P99, P99_9, PUBLISH_P99, READ_BYTES,
-    RECORDS, RESIDENT, Spread, short,
+    BROKER_CPU, Comparison, Figure, MAX, MEGABYTES, P50, P99, P99_9, PARTITION_REPLAY,
+    PARTITION_REPLAY_BYTES, PUBLISH_P99, READ_BYTES, RECORDS, RESIDENT, Spread, TOPIC_REPLAY,
+    TOPIC_REPLAY_BYTES, short,
 };
 use crate::report::{Report, grouped, time};
 use crate::runs::Subject;
@@ -14,7 +15,7 @@ use crate::sweep::LatencyCurve;
 type Format = fn(f64) -> String;
 
 /// The rows of a comparison. Those for which no broker has a value are left out.
-const ROWS: [(&str, Figure, Format); 10] = [
+const ROWS: [(&str, Figure, Format); 14] = [
     ("Records per second", RECORDS, grouped),
     ("MB per second", MEGABYTES, short),
     ("Latency p50", P50, time),
@@ -25,6 +26,10 @@ const ROWS: [(&str, Figure, Format); 10] = [
     ("Broker CPU seconds per GB", BROKER_CPU, short),
     ("Broker memory in MiB", RESIDENT, grouped),
     ("Disk bytes read per byte", READ_BYTES, short),
+    ("Replay of one partition in ms", PARTITION_REPLAY, short),
+    ("Its disk bytes per byte", PARTITION_REPLAY_BYTES, short),
+    ("Replay of all partitions in ms", TOPIC_REPLAY, short),
+    ("Their disk bytes per byte", TOPIC_REPLAY_BYTES, short),
 ];
 const FAILED: &str = "a run failed";
 const NO_VALUE: &str = "–";

@@ -35,6 +35,8 @@ pub fn pipeline(rate: u64) -> Settings {
         batch_bytes: Some(16 << 10),
         linger_ms: Some(1.0),
         producers: Some(4),
+        in_flight: Some(5),
+        is_preset_in_flight: true,
         acks: Some(-1),
         idempotent: Some(true),
         groups: Some(1),

@@ -21,7 +21,7 @@ use crate::java::{JAVA_PRESET, is_java_preset};
 use crate::limits::{Baseline, FloorKind};
 use crate::perf_tools::APACHE_TOOLS;
 use crate::plot::{Formats, OverTime};
-use crate::presets::Preset;
+use crate::presets::{Preset, REPLAY};
 use crate::process::Machine;
 use crate::report::{Report, with_shared_cores};
 use crate::settings::{Kind, Settings};
@@ -373,6 +373,12 @@ impl PresetResults {
                 PUBLISH_P99,
                 PUBLISH_P50,
                 BROKER_CORES,
+            ],
+            REPLAY => vec![
+                PARTITION_REPLAY,
+                PARTITION_REPLAY_BYTES,
+                TOPIC_REPLAY,
+                TOPIC_REPLAY_BYTES,
             ],
             DRIFT => [&publish[..], &over_time, &[P99_STEP, RESIDENT, GROWTH]].concat(),
             BACKLOG => vec![MEGABYTES, ALONE_P99, PUBLISH_P99, P99_RISE],

@@ -6,7 +6,10 @@ use std::path::Path;
 
 use super::{PICTURE, SWEEP, Session, session, table};
 use crate::broker_spec::{RELAXED, THALWEG};
-use crate::comparison::{BROKER_CORES, Comparison, Figure, P99, RECORDS, Spread};
+use crate::comparison::{
+    BROKER_CORES, Comparison, Figure, P99, PARTITION_REPLAY, PARTITION_REPLAY_BYTES, RECORDS,
+    Spread, TOPIC_REPLAY,
+};
 use crate::report::{Overload, with_shared_cores};
 
 /// The start of the table's first line. The table ends before the first line that is no row.
@@ -58,6 +61,15 @@ const ROWS: &[Row] = &[
         about: "50,000 records/s by Apache's Java client: end-to-end p99, CPU",
         preset: "pipeline-java",
         figures: LATENCY_AND_CORES,
+    },
+    Row {
+        about: "cold replay of one partition: time, disk reads; of all 64: time",
+        preset: crate::presets::REPLAY,
+        figures: &[
+            (PARTITION_REPLAY, Unit::Plain("ms")),
+            (PARTITION_REPLAY_BYTES, Unit::Plain("bytes per byte")),
+            (TOPIC_REPLAY, Unit::Plain("ms")),
+        ],
     },
     Row {
         about: "highest rate with 64 KiB batches: records/s",
