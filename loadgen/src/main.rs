@@ -22,13 +22,16 @@ mod targets;
 use thalweg_load::process;
 mod brokers;
 mod external;
+mod html;
 mod java;
 mod kills;
 mod observer;
+mod replay;
 mod report;
 mod results;
 mod runs;
 mod scale;
+mod search;
 mod security;
 mod settings;
 mod settle;
@@ -41,10 +44,8 @@ mod versus;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 fn main() -> ExitCode {
-    match command::Arguments::parse().run() {
+    match command::Arguments::from_command_line().run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("loadgen: {}", failure.message);

@@ -3,13 +3,16 @@
 mod shapes;
 
 use shapes::{
-    connections, fetch, open_loop, over_partitions, shrink, steady, two_million, unbatched,
+    connections, fetch, open_loop, over_partitions, pipeline, shrink, steady, two_million,
+    unbatched,
 };
 use thalweg_load::Keys;
 
-use crate::java::JAVA_PRESET;
+use crate::java::{JAVA_PIPELINE, JAVA_PRESET, is_java_preset};
 use crate::settings::{Kind, Settings};
 use crate::values::{KeyChoice, Lengths};
+
+pub const REPLAY: &str = "replay";
 
 pub struct Preset {
     pub name: &'static str,
@@ -51,9 +54,10 @@ impl Preset {
     /// Returns the settings for one running broker. Fails if the preset needs a comparison.
     pub fn settings_for_one(&self, smoke: bool) -> Result<Settings, String> {
         match self.cores() {
-            [] if self.name == JAVA_PRESET => Err(format!(
-                "{JAVA_PRESET}: only a comparison starts the Java client: run `loadgen versus \
-                 --preset {JAVA_PRESET} --data-dir DIR`"
+            [] if is_java_preset(self.name) => Err(format!(
+                "{}: only a comparison starts the Java client: run `loadgen versus \
+                 --preset {0} --data-dir DIR`",
+                self.name
             )),
             [] => Ok(self.settings(smoke)),
             _ => Err(format!(
@@ -67,9 +71,48 @@ impl Preset {
 
 pub const PRESETS: &[Preset] = &[
     Preset {
+        name: "pipeline",
+        scenario: 16,
+        about: "4 keyed producers, 64 partitions, 1 ms of linger, a tailing group: 50,000/s",
+        full: Full::Run(|| pipeline(50_000)),
+    },
+    Preset {
+        name: "pipeline-5k",
+        scenario: 16,
+        about: "pipeline at 5,000 records/s",
+        full: Full::Run(|| pipeline(5_000)),
+    },
+    Preset {
+        name: "pipeline-200k",
+        scenario: 16,
+        about: "pipeline at 200,000 records/s",
+        full: Full::Run(|| pipeline(200_000)),
+    },
+    Preset {
+        name: JAVA_PIPELINE,
+        scenario: 16,
+        about: "pipeline with Apache's Java clients",
+        full: Full::Run(|| Settings {
+            warm_up: Some(5.0),
+            ..pipeline(50_000)
+        }),
+    },
+    Preset {
+        name: REPLAY,
+        scenario: 17,
+        about: "writes as pipeline does; then reads one partition, and all, with empty caches",
+        full: Full::Run(|| Settings {
+            workload: Some(Kind::Produce),
+            groups: None,
+            consumers: None,
+            replay: Some(true),
+            ..pipeline(50_000)
+        }),
+    },
+    Preset {
         name: "two-million",
         scenario: 1,
-        about: "one producer, 6 partitions, 100-byte records, 64 KiB batches",
+        about: "6 partitions, 100-byte records, 64 KiB batches",
         full: Full::Run(two_million),
     },
     Preset {
@@ -84,7 +127,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "batch-16k",
         scenario: 1,
-        about: "one producer, one 16 KiB batch to a request",
+        about: "one 16 KiB batch to a request",
         full: Full::Run(|| Settings {
             batch_bytes: Some(16 << 10),
             request_batches: Some(1),
@@ -95,7 +138,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "batch-1k",
         scenario: 1,
-        about: "one producer, one 1 KiB batch to a request",
+        about: "one 1 KiB batch to a request",
         full: Full::Run(|| Settings {
             batch_bytes: Some(1 << 10),
             request_batches: Some(1),
@@ -144,14 +187,14 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "open-50k",
         scenario: 4,
-        about: "50,000 records/s whatever happens, batches of 8 records (160 us to fill)",
-        full: Full::Run(|| open_loop(960)),
+        about: "50,000 records/s whatever happens, with 160 us of linger (8 records)",
+        full: Full::Run(|| open_loop(0.16)),
     },
     Preset {
         name: "open-50k-batched",
         scenario: 4,
-        about: "50,000 records/s whatever happens, batches of 100 records (2 ms to fill)",
-        full: Full::Run(|| open_loop(11_000)),
+        about: "50,000 records/s whatever happens, with 2 ms of linger (100 records)",
+        full: Full::Run(|| open_loop(2.0)),
     },
     Preset {
         name: "steady-2m",
@@ -176,6 +219,7 @@ pub const PRESETS: &[Preset] = &[
             batch_bytes: Some(128 << 10),
             request_batches: Some(1),
             acks: Some(-1),
+            idempotent: Some(true),
             // The client's JVM is new in every run, and compiles for this long on two cores.
             warm_up: Some(15.0),
             ..steady(50_000)
@@ -359,10 +403,7 @@ pub const PRESETS: &[Preset] = &[
         about: "half load with retention deleting, ten minutes; `--seconds` for hours",
         full: Full::Run(|| Settings {
             workload: Some(Kind::Both),
-            configs: Some(vec![
-                "retention.bytes=268435456".to_string(),
-                "segment.bytes=67108864".to_string(),
-            ]),
+            configs: Some(vec!["retention.bytes=268435456".to_string()]),
             load: Some(0.5),
             seconds: Some(600.0),
             ..two_million()
@@ -376,10 +417,7 @@ pub const PRESETS: &[Preset] = &[
             workload: Some(Kind::Both),
             groups: Some(1),
             consumers: Some(1),
-            configs: Some(vec![
-                "retention.bytes=402653184".to_string(),
-                "segment.bytes=134217728".to_string(),
-            ]),
+            configs: Some(vec!["retention.bytes=402653184".to_string()]),
             seconds: Some(1_800.0),
             ..steady(2_000_000)
         }),
@@ -420,7 +458,7 @@ mod tests {
 
     #[test]
     fn every_scenario_of_the_benchmarks_has_a_preset() {
-        for scenario in 1..=15 {
+        for scenario in 1..=17 {
             assert!(
                 PRESETS.iter().any(|it| it.scenario == scenario),
                 "scenario {scenario}"

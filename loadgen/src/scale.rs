@@ -10,6 +10,7 @@ use crate::output::Output;
 use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
 use crate::report::{Report, grouped};
+use crate::runs::Subject;
 use crate::settings::Settings;
 use crate::setup::Setup;
 use crate::targets::Target;
@@ -44,10 +45,7 @@ impl ScaleArguments {
             .prepare(Preset::named(BASE_PRESET)?.settings(self.smoke))?;
         let Setup { field, output, .. } = &self.setup;
         let before = field.measure(SECONDS_EACH)?;
-        let mut targets = field.start(&[Settings {
-            partitions: Some(10),
-            ..base.clone()
-        }])?;
+        let mut targets = field.start()?;
         let scaling = ScalingRun {
             steps: &self.steps,
             rivals_up_to: self.rivals_up_to,
@@ -56,17 +54,19 @@ impl ScaleArguments {
         let curves = scaling.run(&mut targets, output)?;
         let machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         output.show(&describe(&curves));
+        output.show(&describe_conditions(
+            targets.iter().flat_map(Target::reports),
+        ));
         let reports = || targets.iter().flat_map(Target::reports);
         let holds = reports().all(Report::is_valid);
-        let points = Point::of(&curves);
         if let Some(file) = output.plot.as_ref().filter(|_| holds) {
-            draw_scaling(file, output.formats(), curves, reports())?;
+            draw_scaling(file, output.formats(), curves.clone(), reports())?;
         }
         let output = Output {
             plot: None,
             ..output.clone()
         };
-        finish(&targets, &base, &machine, &points, &output)
+        finish(&targets, &base, &machine, Subject::Scale(&curves), &output)
     }
 }
 
@@ -92,7 +92,8 @@ impl ScalingRun<'_> {
                 let name = format!("partitions-{partitions}");
                 let report = target.run(&name, &settings)?;
                 output.show(&report.table());
-                if let Some(rate) = report.main_side().and_then(|it| it.records_per_second) {
+                let side = report.main_side().filter(|_| report.overload().is_none());
+                if let Some(rate) = side.and_then(|it| it.records_per_second) {
                     curve.push((*partitions, rate));
                 }
             }
@@ -113,7 +114,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Flattens the curves into points, by broker and step. Failed runs have no point.
+    /// Flattens the curves into points, by broker and step. Failed and overloaded runs have none.
     pub fn of(curves: &[Curve]) -> Vec<Self> {
         let of_one = |(name, curve): &Curve| {
             let best = best(curve);
@@ -146,6 +147,21 @@ pub fn describe(curves: &[Curve]) -> String {
                 out,
                 "  {count:>9} partitions {rate:>12} records/s {share:>6.1} %"
             );
+        }
+    }
+    out
+}
+
+/// Formats the producers that were chosen for each run, and its warnings.
+pub fn describe_conditions<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+    let mut out = String::new();
+    for report in reports {
+        let run = format!("{} on {}", report.name, report.broker_name);
+        if let Some(saturation) = &report.conditions.saturation {
+            let _ = writeln!(out, "{run}: {} producers", saturation.producers);
+        }
+        for warning in report.warnings() {
+            let _ = writeln!(out, "warning: {run}: {warning}");
         }
     }
     out

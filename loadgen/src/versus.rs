@@ -15,7 +15,7 @@ use crate::output::{Output, check_writable};
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::results::{ResultsArguments, SECONDS, WARM_UP_SECONDS};
-use crate::runs::{Session, origin, write};
+use crate::runs::{Session, Subject, origin, write_with};
 use crate::scale::Point;
 use crate::settings::Settings;
 use crate::setup::Setup;
@@ -27,10 +27,10 @@ pub const SECONDS_EACH: f64 = 0.3;
 #[derive(Args)]
 pub struct VersusArguments {
     /// A scenario by name; `loadgen presets` lists them
-    #[arg(long)]
-    preset: String,
+    #[arg(long, required_unless_present = "file")]
+    preset: Option<String>,
     /// The preset's small size
-    #[arg(long)]
+    #[arg(long, requires = "preset")]
     smoke: bool,
     /// How often each broker runs
     #[arg(long, default_value_t = 3)]
@@ -40,7 +40,7 @@ pub struct VersusArguments {
     summary: Option<PathBuf>,
     /// Write tables and charts into this directory and regenerate its page, as `loadgen results`
     /// does; runs then default to a minute
-    #[arg(long, conflicts_with_all = ["summary", "format", "json", "hgrm", "plot"])]
+    #[arg(long, conflicts_with_all = ["file", "summary", "format", "json", "html", "hgrm", "plot"])]
     out: Option<PathBuf>,
     /// Also regenerate the first table of this file from all results in the directory
     #[arg(long, value_name = "FILE", requires = "out")]
@@ -51,8 +51,10 @@ pub struct VersusArguments {
 
 impl VersusArguments {
     pub fn run(mut self) -> Result<(), String> {
-        let preset = Preset::named(&self.preset)?;
-        let settings = self.setup.prepare(preset.settings(self.smoke))?;
+        let preset = self.preset.as_deref().map(Preset::named).transpose()?;
+        let base = preset.map(|it| it.settings(self.smoke));
+        let settings = self.setup.prepare(base.unwrap_or_default())?;
+        settings.check_plan()?;
         check_writable("--summary", self.summary.as_deref())?;
         match self.out.take() {
             Some(out) => self.results(out).run(),
@@ -64,7 +66,7 @@ impl VersusArguments {
     fn results(self, out: PathBuf) -> ResultsArguments {
         ResultsArguments {
             out,
-            presets: vec![self.preset],
+            presets: Vec::from_iter(self.preset),
             page_only: false,
             readme: self.readme,
             repeats: self.repeats,
@@ -82,33 +84,43 @@ impl VersusArguments {
         }
     }
 
-    fn compare(self, preset: &Preset, settings: &Settings) -> Result<(), String> {
+    fn compare(self, preset: Option<&Preset>, settings: &Settings) -> Result<(), String> {
         let Setup { field, output, .. } = &self.setup;
+        let file_name = self.setup.workload_name().unwrap_or_default();
+        let name = preset.map_or(file_name.as_str(), |it| it.name);
         let before = field.measure(SECONDS_EACH)?;
-        let mut targets = match preset.cores() {
-            [] => field.start(std::slice::from_ref(settings))?,
+        let mut targets = match preset.map(Preset::cores).unwrap_or_default() {
+            [] => field.start()?,
             cores => field.start_with_cores(cores)?,
         };
         let mut floors = Vec::new();
         for round in 1..=self.repeats {
             for target in &mut targets {
                 eprintln!("round {round} of {}: {}", self.repeats, target.name);
-                output.show(&target.run(preset.name, settings)?.table());
+                output.show(&target.run(name, settings)?.table());
             }
             floors.extend(field.floors(&targets)?);
         }
-        let bare_servers = field.bare_servers(preset.name, settings)?;
+        let bare_servers = field.bare_servers(name, settings)?;
         let mut machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         machine.bare_servers = bare_servers;
         machine.floors = floors;
         let brokers = targets.iter().map(Target::broker_runs).collect();
-        let summary = Comparison::new(brokers, machine.clone()).summary();
+        let comparison = Comparison::new(brokers, machine.clone());
+        let summary = comparison.summary();
         output.show(&summary);
         if let Some(file) = &self.summary {
-            let about = format!("{} ({})\n{}", preset.name, preset.about, origin());
+            let about = preset.map_or("a workload file", |it| it.about);
+            let about = format!("{name} ({about})\n{}", origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;
         }
-        finish(&targets, settings, &machine, &[], output)
+        finish(
+            &targets,
+            settings,
+            &machine,
+            Subject::Rounds(&comparison),
+            output,
+        )
     }
 }
 
@@ -133,7 +145,7 @@ pub fn finish(
     targets: &[Target],
     settings: &Settings,
     machine: &Baseline,
-    points: &[Point],
+    subject: Subject<'_>,
     output: &Output,
 ) -> Result<(), String> {
     let runs = || targets.iter().flat_map(|it| it.rounds.iter().flatten());
@@ -144,16 +156,20 @@ pub fn finish(
         plot: output.plot.clone().filter(|_| failed == 0),
         ..output.clone()
     };
+    let points = match subject {
+        Subject::Scale(curves) => Point::of(curves),
+        _ => Vec::new(),
+    };
     let session = Session {
         kafka_version: targets.iter().find_map(|it| it.version.as_deref()),
         settings,
         reports: &reports,
         outcomes: &outcomes,
         machine: Some(machine),
-        points,
+        points: &points,
         failures: &[],
     };
-    write(&output, &session)?;
+    write_with(&output, &session, subject)?;
     match failed {
         0 => Ok(()),
         _ => Err(format!(

@@ -6,7 +6,9 @@
 
 mod chart;
 mod glyphs;
+mod inline;
 mod over_time;
+mod search;
 mod sweep;
 
 use std::path::{Path, PathBuf};
@@ -14,10 +16,12 @@ use std::path::{Path, PathBuf};
 use thalweg_load::Outcome;
 
 use crate::presets::Preset;
-use crate::report::{Report, grouped, with_shared_cores};
+use crate::report::{Overload, Report, grouped, with_shared_cores};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
+pub use inline::{Svg, inline_charts};
 pub use over_time::OverTime;
+pub use search::draw_search;
 pub use sweep::draw_sweep;
 
 /// The highest percentile drawn, in nines: 99.9999 %.
@@ -69,6 +73,10 @@ pub fn draw_scaling<'a>(
     curves: Vec<Curve>,
     reports: impl IntoIterator<Item = &'a Report>,
 ) -> Result<(), String> {
+    write(&scaling_chart(&curves, reports), name, "scaling", formats)
+}
+
+fn scaling_chart<'a>(curves: &[Curve], reports: impl IntoIterator<Item = &'a Report>) -> Chart {
     let values = || curves.iter().flat_map(|curve| &curve.1);
     let decades = values()
         .map(|it| f64::from(it.0).log10())
@@ -84,7 +92,7 @@ pub fn draw_scaling<'a>(
         let points = points.iter().map(|it| (f64::from(it.0).log10(), it.1));
         (name.clone(), points.collect())
     });
-    let chart = Chart {
+    Chart {
         title: "records per second by partitions".to_string(),
         about: with_shared_cores("the same load over more and more partitions", reports),
         origin: machine_and_date(),
@@ -100,8 +108,7 @@ pub fn draw_scaling<'a>(
         series: series(lines.collect(), |(decade, rate)| {
             (decade / decades, rate / top)
         }),
-    };
-    write(&chart, name, "scaling", formats)
+    }
 }
 
 fn write(chart: &Chart, name: &Path, kind: &str, formats: Formats) -> Result<(), String> {
@@ -152,7 +159,13 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
         .iter()
         .zip(outcomes)
         .filter(|(report, _)| is_drawn(&report.broker_name, reports))
-        .map(|(report, outcome)| (report.broker_name.clone(), percentiles(outcome)))
+        .map(|(report, outcome)| {
+            let broker = &report.broker_name;
+            match overload_of(broker, reports) {
+                Some(overload) => (format!("{broker} ({overload})"), Vec::new()),
+                None => (broker.clone(), percentiles(outcome)),
+            }
+        })
         .collect();
     let values = || lines.iter().flat_map(|line| &line.1);
     let nines = values().map(|it| it.0).fold(1.0, f64::max).ceil();
@@ -183,6 +196,11 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
 fn is_drawn(broker: &str, reports: &[Report]) -> bool {
     let mut runs = reports.iter().filter(|it| it.broker_name == broker);
     runs.all(Report::is_valid)
+}
+
+/// Returns the overload of `broker`, which a chart of latency names in its legend without a line.
+fn overload_of(broker: &str, reports: &[Report]) -> Option<Overload> {
+    Overload::among(reports.iter().filter(|it| it.broker_name == broker))
 }
 
 /// Returns (nines, microseconds) points: one nine is 90 %, two are 99 %.
@@ -327,7 +345,7 @@ mod tests {
         let svg = std::fs::read_to_string(folder.join("run-latency.svg")).unwrap();
         let png = std::fs::read(folder.join("run-throughput.png")).unwrap();
         assert!(svg.contains("99.9%") && svg.contains("kafka"), "{svg}");
-        let about = "one producer, 6 partitions, 100-byte records, 64 KiB batches";
+        let about = "6 partitions, 100-byte records, 64 KiB batches";
         assert!(svg.contains(about) && svg.contains(" UTC"), "{svg}");
         assert!(!svg.contains("liar"), "{svg}");
         assert_eq!(&png[1..4], b"PNG");
@@ -340,5 +358,25 @@ mod tests {
     fn an_axis_ends_at_a_round_number() {
         assert_eq!(round_up(1_234.0), 2_000.0);
         assert_eq!(round_up(999.0), 1_000.0);
+    }
+
+    #[test]
+    fn an_overloaded_broker_has_a_legend_entry_and_no_percentiles() {
+        let mut outcome = Outcome::default();
+        (1..100).for_each(|it| outcome.produced.latencies.saturating_record(it * 1_000));
+        let reports = [("a", 1.0), ("b", 0.4)].map(|(broker, kept)| {
+            let mut report = Report {
+                broker_name: broker.into(),
+                rate_kept: Some(kept),
+                ..Report::default()
+            };
+            report.ledger.holds = true;
+            report
+        });
+
+        let series = latency_chart("", &reports, &[&outcome; 2]).series;
+
+        assert_eq!(series[1].name.as_deref(), Some("b (overloaded, kept 40 %)"));
+        assert!(series[1].points.is_empty() && !series[0].points.is_empty());
     }
 }

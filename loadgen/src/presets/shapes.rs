@@ -1,7 +1,9 @@
 //! Settings shared by the presets, and their reduction for smoke tests.
 
+use thalweg_load::Keys;
+
 use crate::settings::{Kind, Settings};
-use crate::values::Lengths;
+use crate::values::{KeyChoice, Lengths};
 
 /// Reduces settings to a size for tests that still exercises every phase of a run.
 pub fn shrink(full: Settings) -> Settings {
@@ -23,6 +25,29 @@ pub fn shrink(full: Settings) -> Settings {
     }
 }
 
+/// Returns a metrics pipeline. Its clients have the defaults of Kafka 4, except for the linger.
+pub fn pipeline(rate: u64) -> Settings {
+    Settings {
+        workload: Some(Kind::Both),
+        partitions: Some(64),
+        record_bytes: Some(Lengths::from(100)),
+        keys: Some(KeyChoice(Keys::Uniform(100_000))),
+        batch_bytes: Some(16 << 10),
+        linger_ms: Some(1.0),
+        producers: Some(4),
+        in_flight: Some(5),
+        is_preset_in_flight: true,
+        acks: Some(-1),
+        idempotent: Some(true),
+        groups: Some(1),
+        consumers: Some(1),
+        rate: Some(rate),
+        warm_up: Some(2.0),
+        seconds: Some(30.0),
+        ..Settings::default()
+    }
+}
+
 /// Returns the load of Kreps's 2014 benchmark: 100-byte records, six partitions, 64 KiB batches.
 pub fn two_million() -> Settings {
     Settings {
@@ -31,6 +56,7 @@ pub fn two_million() -> Settings {
         record_bytes: Some(Lengths::from(100)),
         batch_bytes: Some(64 << 10),
         request_batches: Some(6),
+        is_preset_request_batches: true,
         producers: Some(1),
         in_flight: Some(5),
         is_preset_in_flight: true,
@@ -52,10 +78,11 @@ pub fn fetch(consumers: u32) -> Settings {
     }
 }
 
-pub fn open_loop(batch_bytes: u64) -> Settings {
+pub fn open_loop(linger_ms: f64) -> Settings {
     Settings {
         rate: Some(50_000),
-        batch_bytes: Some(batch_bytes),
+        batch_bytes: Some(16 << 10),
+        linger_ms: Some(linger_ms),
         request_batches: Some(1),
         seconds: Some(20.0),
         ..two_million()

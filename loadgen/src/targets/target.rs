@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use thalweg_load::Outcome;
 
+use super::preparation::{Preparation, PreparationFlags};
 use crate::brokers::Nodes;
 use crate::comparison::BrokerRuns;
-use crate::java::{self, JAVA_PRESET};
+use crate::java::Client;
 use crate::kills::{BrokerKiller, KillPlan};
 use crate::limits::MachineLimits;
 use crate::metrics::MetricsUrl;
@@ -28,10 +29,16 @@ pub struct Target {
     pub version: Option<String>,
     pub(super) address: SocketAddr,
     pub(super) client: ClientProperties,
+    /// The program that runs the loads in place of their own client.
+    pub(super) client_program: Option<PathBuf>,
     pub(super) local: LocalBroker,
     /// Whether the measured machine limits apply to this broker.
     pub(super) is_measured: bool,
-    pub(super) is_warm: bool,
+    /// Thalweg has no JIT compiler to warm up, and no segments per partition.
+    pub(super) is_thalweg: bool,
+    pub(super) flags: PreparationFlags,
+    /// The preparation for the latest load, which its later rounds reuse.
+    pub(super) preparation: Option<Preparation>,
     /// The broker processes, which stop when dropped. `None` for an external broker.
     pub(super) started: Option<Nodes>,
     pub(super) kills: KillPlan,
@@ -45,7 +52,7 @@ impl Target {
     pub(super) fn new(
         name: &str,
         data: PathBuf,
-        is_warm: bool,
+        is_thalweg: bool,
         nodes: Nodes,
         client: ClientProperties,
         kills: KillPlan,
@@ -56,13 +63,16 @@ impl Target {
             version: None,
             address: nodes.address(),
             client,
+            client_program: None,
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
                 metrics: nodes.metrics().map(MetricsUrl::at),
             },
             is_measured: true,
-            is_warm,
+            is_thalweg,
+            flags: PreparationFlags::default(),
+            preparation: None,
             started: Some(nodes),
             kills,
             next_victim: 0,
@@ -70,12 +80,15 @@ impl Target {
         }
     }
 
-    /// Runs `settings` and records the result as the next round.
+    /// Runs `settings` and records the result as the next round. Before the first round of a load,
+    /// warms the broker up and finds the producers that saturate it.
     pub fn run(&mut self, name: &str, settings: &Settings) -> Result<&Report, String> {
         let kills = self.kills;
-        let ran = self.measure(name, settings, &kills);
+        let preparation = self.prepare_for(name, settings);
+        let ran = self.measure(name, &preparation.settings, &kills);
         let (run, error) = match ran {
-            Ok((report, outcome)) => {
+            Ok((mut report, outcome)) => {
+                preparation.record(&mut report.conditions);
                 let round = self.rounds.len() + 1;
                 (Some((Report { round, ..report }, outcome)), None)
             }
@@ -125,7 +138,7 @@ impl Target {
     }
 
     /// Waits until the broker's disk, if it is known, is idle. Returns false on a timeout.
-    fn settle(&self, deleted_bytes: u64) -> bool {
+    pub(super) fn settle(&self, deleted_bytes: u64) -> bool {
         let data = self.local.data.as_deref();
         data.is_none_or(|it| settle(it, deleted_bytes))
     }
@@ -175,13 +188,21 @@ impl Target {
         measured.map_err(|error| format!("{}: {error}", self.name))
     }
 
-    fn apply_load(
+    pub(super) fn apply_load(
         &mut self,
         name: &str,
         settings: &Settings,
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
-        let scope = settings.scope_in_comparison();
+        let options_of = |settings: &Settings| {
+            let mut options = settings.options();
+            options.scope = settings.scope_in_comparison();
+            options
+        };
+        let options = options_of(settings);
+        if options.replays && kills.kill_every.is_some() {
+            return Err("a replay restarts brokers itself: leave out --kill-every".to_owned());
+        }
         let connector = &self.client.connector;
         let _pinned = pin(settings.pin.as_deref())?;
         let settings = match self.started {
@@ -194,17 +215,31 @@ impl Target {
         let settings = settings?.resolve_load(|probe| {
             let plan = probe.plan(self.address, &fresh_topic("probe"));
             let watch = RunObserver::new(LocalBroker::default(), None);
-            let (report, _) =
-                runs::measure_with("probe", &self.name, &plan, connector, scope, watch)?;
+            let (report, _) = runs::measure_with(
+                "probe",
+                &self.name,
+                &plan,
+                connector,
+                options_of(probe),
+                watch,
+            )?;
             report.produced_rate()
         });
         let plan = settings?.plan(self.address, &fresh_topic(name));
-        let nodes = self.started.as_mut();
-        let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
-        let watch = RunObserver::new(self.local.clone(), killer);
-        match name {
-            JAVA_PRESET => java::measure(&self.name, &plan, &self.client, watch),
-            _ => runs::measure_with(name, &self.name, &plan, connector, scope, watch),
+        let watch = match self.started.as_mut() {
+            // Thalweg's cache is its own memory, which only a restart empties.
+            Some(nodes) if options.replays && self.is_thalweg => {
+                RunObserver::new(self.local.clone(), None).restarting(nodes, connector)
+            }
+            nodes => {
+                let killer =
+                    nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
+                RunObserver::new(self.local.clone(), killer)
+            }
+        };
+        match Client::select(name, self.client_program.as_deref()) {
+            Some(client) => client.measure(name, &self.name, &plan, &self.client, watch),
+            None => runs::measure_with(name, &self.name, &plan, connector, options, watch),
         }
     }
 }
