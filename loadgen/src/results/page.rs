@@ -428,11 +428,21 @@ impl PresetResults {
         }
         let baseline = self.comparison.machine();
         if !baseline.floors.is_empty() {
-            let [flushed, relaxed] = [FloorKind::Overwritten, FloorKind::PageCache]
-                .map(|kind| cell(baseline.floor(kind, |it| it.p99)));
+            let floor = |broker: &str, kind| {
+                let has_run = self
+                    .session
+                    .reports
+                    .iter()
+                    .any(|it| it.broker_name == broker);
+                cell(baseline.floor(kind, |it| it.p99).filter(|_| has_run))
+            };
+            let flushed = floor(THALWEG, FloorKind::Overwritten);
+            let relaxed = floor(RELAXED, FloorKind::PageCache);
             let name = "p99 us of a bare writer of that durability";
             let row = ["", name, &flushed, "-", "-", "-", "-", &relaxed, "-"];
-            rows.push(row.map(str::to_owned).to_vec());
+            if flushed != "-" || relaxed != "-" {
+                rows.push(row.map(str::to_owned).to_vec());
+            }
         }
         rows
     }

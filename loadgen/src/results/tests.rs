@@ -36,7 +36,7 @@ fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
 
     let readers = ["fetch-1", "fetch-3", "backlog"];
     let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
-    assert_eq!(without, [readers, large].concat());
+    assert_eq!(without, [&[REPLAY][..], &readers, &large].concat());
 }
 
 #[test]
@@ -67,7 +67,8 @@ fn a_broker_that_runs_no_selected_preset_is_not_started() {
 
 #[test]
 fn the_table_shows_latency_of_the_presets_that_are_about_it() {
-    let names = SCHEDULE.iter().map(|it| it.0);
+    // A replay has figures of its own.
+    let names = SCHEDULE.iter().map(|it| it.0).filter(|it| *it != REPLAY);
     let is_timed = |name: &&str| {
         let preset = Preset::named(name).expect("a preset");
         is_about_latency(&preset.settings(false))

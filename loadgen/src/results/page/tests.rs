@@ -272,6 +272,8 @@ fn the_committed_picture_is_what_the_committed_runs_say() {
 fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     let scratch = Scratch::new("page-floor");
     scratch.add_as("one-in-flight", PICTURED, |json| {
+        let reports = json["reports"].as_array_mut().unwrap();
+        reports.retain(|it| it["broker_name"] != RELAXED);
         for report in json["reports"].as_array_mut().unwrap() {
             report["name"] = PICTURED.into();
             report["produced"]["latency_us"]["p50"] = 100.into();
@@ -290,6 +292,7 @@ fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
             ("overwritten", 700),
             ("overwritten", 900),
             ("overwritten", 3_000),
+            ("page-cache", 200),
         ];
         json["limits"]["floors"] = floors.map(floor).to_vec().into();
     });
@@ -301,6 +304,7 @@ fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     let readme = update_readme(before, &scratch.0).unwrap();
 
     assert!(page.contains("durability | 800 [700 .. 900] |"), "{page}");
+    assert!(!page.contains("| Thalweg, relaxed |"), "{page}");
     assert!(page.contains("the disk was not idle"), "{page}");
     assert!(readme.starts_with("![latency over time]"), "{readme}");
     assert_eq!(readme.matches(".svg").count(), 1, "{readme}");
