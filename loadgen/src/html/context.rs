@@ -10,7 +10,7 @@ use super::{brokers, distinct, runs_of};
 use crate::report::Report;
 use crate::runs::provenance::{date, machine};
 use crate::runs::{Session, Subject};
-use crate::settings::{Kind, Settings};
+use crate::settings::{Batching, Kind, Settings};
 use crate::values::{KeyChoice, Lengths};
 
 pub fn write(html: &mut Html, session: &Session<'_>, subject: Subject<'_>) -> Result<(), String> {
@@ -59,6 +59,7 @@ fn common_settings(session: &Session<'_>, subject: Subject<'_>) -> Settings {
     let plan = session.settings.plan((Ipv4Addr::LOCALHOST, 0).into(), "");
     let mut settings = session.settings.clone().or(Settings {
         workload: Some(Kind::Produce),
+        batching: Some(Batching::Java),
         topics: Some(plan.topics),
         partitions: Some(plan.partitions),
         record_bytes: Some(Lengths(plan.record_bytes)),
@@ -72,6 +73,11 @@ fn common_settings(session: &Session<'_>, subject: Subject<'_>) -> Settings {
     if let Length::Time(time) = plan.length {
         settings.seconds = Some(time.as_secs_f64());
     }
+    // The plan replaces a preset's values where batches grow.
+    settings.in_flight = settings.in_flight.and(Some(plan.in_flight));
+    settings.request_batches = settings
+        .request_batches
+        .filter(|it| *it == plan.request_batches);
     // The acks depend on each broker's replicas, and are shown with its guarantees.
     settings.acks = None;
     if session

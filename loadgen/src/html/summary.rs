@@ -2,7 +2,7 @@
 
 use super::markup::Html;
 use super::{brokers, runs_of};
-use crate::comparison::{Comparison, P99, RECORDS};
+use crate::comparison::{Comparison, P99, RECORDS, TOPIC_REPLAY};
 use crate::plot::Curve;
 use crate::report::{Overload, Report, grouped, time};
 use crate::runs::Subject;
@@ -40,7 +40,8 @@ pub fn write(html: &mut Html, reports: &[Report], subject: Subject<'_>) {
         html.markup("</div>");
     }
     html.markup("</section>\n");
-    if let Some(report) = reports.iter().find(|it| it.is_valid()) {
+    let shows_latency = !matches!(subject, Subject::Scale(_));
+    if shows_latency && let Some(report) = reports.iter().find(|it| it.is_valid()) {
         let note = format!(
             "Latency is the time {}. The p99 is the latency that 99 % stay within.",
             report.latency_meaning()
@@ -60,8 +61,14 @@ fn of_search(finding: &Finding) -> Card {
     }
 }
 
-/// Leads with the latency at a fixed rate, and with the rate at full speed.
+/// Shows the duration of a replay, the latency at a fixed rate, or the rate at full speed.
 fn of_rounds(broker: &str, reports: &[Report], comparison: &Comparison) -> Option<Card> {
+    if let Some(ms) = comparison.values(broker, TOPIC_REPLAY) {
+        return Some(Card {
+            figure: Ok(time(1e3 * ms.median)),
+            detail: "to replay all partitions".to_owned(),
+        });
+    }
     let p99 = comparison.values(broker, P99).map(|it| time(it.median));
     let Some(offered) = runs_of(broker, reports).find_map(|it| it.rate_wanted) else {
         let rate = grouped(comparison.values(broker, RECORDS)?.median);

@@ -141,13 +141,17 @@ impl Finding {
             Limit::Latency => "At the next higher rate, the p99 was above the limit.".to_owned(),
             Limit::Overload => "At the next higher rate, the broker was overloaded.".to_owned(),
         };
-        match self.p99_us {
-            Some(p99) => format!(
-                "Two runs at this rate had a p99 of {} or less. {reason}",
-                time(p99)
-            ),
-            None => reason,
+        let Some((rate, p99)) = self.rate.zip(self.p99_us.map(time)) else {
+            return reason;
+        };
+        let mut text = format!("Two runs at this rate had a p99 of {p99} or less. {reason}");
+        let runs = || self.steps.iter().filter(|it| it.rate <= rate);
+        let failed = runs().filter(|it| it.verdict != Verdict::Passed).count();
+        if failed > 0 {
+            let all = runs().count();
+            text += &format!(" Of the {all} runs up to this rate, {failed} did not pass.");
         }
+        text
     }
 
     fn lowest_p99(&self) -> String {

@@ -93,3 +93,14 @@ fn a_broker_that_is_always_too_slow_has_no_rate() {
     check(&capped, None, Limit::Latency, "No rate that was tried");
     check(&endless, None, Limit::Steps, "limit of 60 runs");
 }
+
+#[test]
+fn failed_runs_below_the_result_are_counted() {
+    let finding = search(0, 2_000, |it| {
+        if it.rate_wanted == Some(1e3) {
+            it.produced = side(11e3);
+        }
+    });
+
+    check(&finding, Some(2_000), Limit::MaxRate, "2 did not pass");
+}
