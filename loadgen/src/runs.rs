@@ -120,26 +120,20 @@ impl RunArguments {
         let before = self.machine()?;
         // Pin before the probe, so that it measures the maximum rate on the same cores.
         let pinned = pin(settings.pin.as_deref())?;
+        let broker = self.name_of(address);
         let topic = self.topic.clone().unwrap_or_else(|| fresh_topic(&name));
         let settings = settings
             .on_cluster(address, connector, &topic)?
             .resolve_load(|probe| {
                 let plan = probe.plan(address, &fresh_topic("probe"));
                 let local = LocalBroker::default();
-                let (report, _) = measure(
-                    "probe",
-                    &address.to_string(),
-                    &plan,
-                    connector,
-                    probe.options(),
-                    local,
-                )?;
+                let (report, _) =
+                    measure("probe", &broker, &plan, connector, probe.options(), local)?;
                 report.produced_rate()
             })?;
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
         self.announce_defaults(&settings);
-        let broker = self.name_of(address);
         let (mut report, outcome) =
             measure(&name, &broker, &plan, connector, settings.options(), local)?;
         drop(pinned);

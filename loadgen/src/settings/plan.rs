@@ -133,8 +133,8 @@ impl Settings {
         })
     }
 
-    /// Sets the batches per request and the requests in flight. A preset's values are meant for full
-    /// batches, so those of Kafka's producer replace them where batches grow.
+    /// Sets the batches per request and the requests in flight. A preset's values are meant for
+    /// full batches, so those of Kafka's producer replace them where batches grow.
     fn with_requests(&self, mut plan: Plan) -> Plan {
         let partitions = u32::try_from(plan.all_partitions()).unwrap_or(u32::MAX);
         let grows = self.rate.is_some() && self.batching != Some(Batching::Fixed);
