@@ -172,6 +172,8 @@ impl SweepArguments {
 impl Sweep<'_> {
     pub fn defaults() -> Result<Settings, String> {
         Ok(Settings {
+            // Kafka serves one request of a connection at a time, so one would be its limit.
+            producers: Some(4),
             linger_ms: Some(1.0),
             batch_bytes: Some(512 << 10),
             warm_up: Some(1.0),

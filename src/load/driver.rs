@@ -10,6 +10,7 @@ use super::end_to_end::end_to_end;
 use super::ledger::{Ledger, Verdict};
 use super::measure::{Latencies, Phase, latencies};
 use super::producer::{ProducerResult, Worker};
+use super::rate::tailing_groups;
 use super::run::{Observer, Outcome, Tick};
 use super::sender::Job;
 use super::{Length, LoadError, Workload};
@@ -245,12 +246,7 @@ fn is_warm(job: &Job<'_>) -> bool {
 /// that reads only some partitions is not waited for.
 fn is_drained(job: &Job<'_>) -> bool {
     let Job { plan, shared, .. } = job;
-    let tailing = match plan.workload {
-        Workload::Both if plan.backlog.0 == 0 => {
-            plan.groups - u32::from(plan.last_group_share < 1.0)
-        }
-        _ => 0,
-    };
+    let tailing = tailing_groups(plan);
     !shared.is_busy() && shared.consumed.records() >= shared.produced.records() * u64::from(tailing)
 }
 

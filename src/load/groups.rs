@@ -56,11 +56,12 @@ pub struct GroupResults {
 }
 
 impl GroupResults {
-    /// Verifies each group's reads against the ledger. Unread records count as lost.
-    pub fn verify(self, ledger: &Ledger) -> Vec<GroupOutcome> {
+    /// Verifies each group's reads against the ledger. Unread records at the end count as lost only
+    /// if the run `is_complete`.
+    pub fn verify(self, ledger: &Ledger, is_complete: bool) -> Vec<GroupOutcome> {
         let verified = self.groups.into_iter().map(|(group, parts)| {
             let (reading, reread) = ReadHistory::of_group(parts);
-            let verdict = reading.verify(ledger, true);
+            let verdict = reading.verify(ledger, is_complete);
             GroupOutcome {
                 read: verdict.read,
                 reread,
@@ -115,7 +116,7 @@ impl RunDriver<'_> {
                 let in_time = groups.iter().all(ConsumerGroup::is_done);
                 let late = LoadError::Reply("the groups did not read everything in that time");
                 failure = failure.or((!in_time).then_some(late));
-            } else {
+            } else if produced.failure.is_none() {
                 observer.stage("the groups read to the end");
                 failure = failure.or(drain(&job, &groups).err());
             }

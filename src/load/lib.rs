@@ -44,6 +44,7 @@ mod follow;
 mod groups;
 mod member;
 mod producer;
+mod rate;
 mod replay;
 mod sender;
 mod sink;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::LoadError;
 use super::consumer::PartitionCursor;
 use super::ledger::{Ledger, Verdict};
+use super::responses::Depth;
 use super::run::Observer;
 use super::sender::Job;
 use super::verify::{Readers, verify};
@@ -13,6 +14,8 @@ use super::verify::{Readers, verify};
 const ONE_CONSUMER: Readers = Readers {
     count: 1,
     window: 1,
+    // Every record was verified just before, and doing so again would slow the read down.
+    depth: Depth::Head,
 };
 
 /// One read from the log start to the log end.
@@ -35,8 +38,8 @@ pub fn replay(
     observer: &mut dyn Observer,
 ) -> Result<Verdict, LoadError> {
     let mut wrongs = Verdict::default();
-    // The first producer starts at this partition, so it has records even in a short run.
-    let first = job.partitioner.at_turn(0) as usize;
+    let written = ledger.streams.keys().map(|it| *it as usize % cursors.len());
+    let first = written.min().unwrap_or(0);
     for cursors in [&cursors[first..=first], cursors] {
         let partitions = cursors.iter().map(|it| it.partition);
         let mut ledger = ledger.of_partitions(partitions, job.plan.all_partitions() as u32);

@@ -17,6 +17,7 @@ use super::guarantees::Guarantees;
 use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Latencies, Phase, Shared, Side};
 use super::producer::ProducerResult;
+use super::rate::rate_kept;
 use super::records::KeySpread;
 use super::replay::{Replay, replay};
 use super::route::{Partitioner, Route};
@@ -89,8 +90,8 @@ pub struct Outcome {
     pub pace: Vec<(Duration, Duration)>,
     /// The plan's target rate in records per second.
     pub rate_wanted: Option<u64>,
-    /// The achieved fraction of the target rate, from 0 to 1. It is measured against the schedule,
-    /// so that the start and end of a short run do not lower it.
+    /// The fraction of the target rate that producers and tailing consumers kept, from 0 to 1.
+    /// Records that are merely in flight at the end do not lower it.
     pub rate_kept: Option<f64>,
     /// Replicas, `acks` and durability, as the broker described them before the run.
     pub guarantees: Option<Guarantees>,
@@ -334,12 +335,12 @@ fn close_measurement(
     produced: ProducerResult,
     outcome: &mut Outcome,
 ) -> Ledger {
-    let since_start = |ns| Duration::from_nanos(ns).saturating_sub(driver.measuring_since);
     // A run with a fixed record count ends at its last response.
     if matches!(driver.job.plan.length, Length::Records(_)) {
-        outcome.elapsed = since_start(produced.side.last_ns.max(outcome.consumed.last_ns));
+        let last = Duration::from_nanos(produced.side.last_ns.max(outcome.consumed.last_ns));
+        outcome.elapsed = last.saturating_sub(driver.measuring_since);
     }
-    outcome.rate_kept = produced.rate_kept(&driver.job, since_start(produced.side.last_ns));
+    outcome.rate_kept = rate_kept(driver.job.plan, &produced, outcome);
     outcome.produced.absorb(&produced.side);
     build_ledger(produced, outcome)
 }
@@ -360,7 +361,7 @@ fn verify_groups(
     let mut ledger = close_measurement(&driver, produced, &mut outcome);
     ledger.streams.extend(filled.streams);
     read_back(job, &mut ledger, cursors, &mut outcome, observer)?;
-    outcome.add_groups(results.verify(&ledger));
+    outcome.add_groups(results.verify(&ledger, outcome.failure.is_none()));
     Ok(outcome)
 }
 
@@ -449,7 +450,7 @@ fn read_once(
     outcome.failure = results.failure.take();
     let last = Duration::from_nanos(outcome.consumed.last_ns);
     outcome.elapsed = last.saturating_sub(driver.measuring_since);
-    outcome.add_groups(results.verify(ledger));
+    outcome.add_groups(results.verify(ledger, outcome.failure.is_none()));
     Ok(outcome)
 }
 

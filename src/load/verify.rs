@@ -15,11 +15,12 @@ use thalweg_wire::ErrorCode;
 /// Maximum verification attempts while retention is deleting records.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// The number of consumers, and of fetches in flight on each connection.
+/// The number of consumers, their fetches in flight on each connection, and what they check.
 #[derive(Clone, Copy)]
 pub struct Readers {
     pub count: usize,
     pub window: u32,
+    pub depth: Depth,
 }
 
 impl Readers {
@@ -27,6 +28,7 @@ impl Readers {
     pub fn of(job: &Job<'_>) -> Self {
         Self {
             count: 2,
+            depth: Depth::Whole,
             window: job.plan.in_flight,
         }
     }
@@ -84,7 +86,7 @@ fn read(
     let ends: Vec<ConsumerResult> = thread::scope(|scope| {
         let start = |share| {
             let assignment = Assignment {
-                depth: Depth::Whole,
+                depth: readers.depth,
                 to_the_end: true,
                 window: readers.window,
                 ..share

@@ -40,7 +40,7 @@ impl Report {
             )
         };
         Err(Failure::missed_rate(format!(
-            "the rate was missed: the producers kept {percent:.1} % of their schedule of {} \
+            "the rate was missed: the clients kept {percent:.1} % of their schedule of {} \
              records/s (--rate-tolerance is {tolerance} %){advice}",
             grouped(wanted)
         )))

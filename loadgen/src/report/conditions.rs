@@ -11,6 +11,8 @@ use crate::targets::{Saturation, WarmUp};
 
 /// The share of steal time from which a run is marked. It is enough to determine a p99.
 const STEAL_SHARE_MARKED: f64 = 0.02;
+/// The share of the JIT compiler from which a run is marked: twice that which ends a warm-up.
+const COMPILER_SHARE_MARKED: f64 = 0.1;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Conditions {
@@ -75,6 +77,13 @@ impl Report {
         let steal = self.conditions.steal_share;
         if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {
             all.push(format!("{:.0} % of CPU time was steal time", 100.0 * share));
+        }
+        let compiler = self.conditions.compiler_share;
+        if let Some(share) = compiler.filter(|it| *it >= COMPILER_SHARE_MARKED) {
+            all.push(format!(
+                "the JIT compiler took {:.0} % of the broker's CPU",
+                100.0 * share
+            ));
         }
         all.extend(self.replays.iter().filter_map(|it| it.warning()));
         if self.disk_was_busy {

@@ -6,7 +6,10 @@ use std::fmt;
 use super::Report;
 
 /// A broker that takes less than this share of the offered rate is overloaded.
-pub const RATE_KEPT_MIN: f64 = 0.95;
+const RATE_KEPT_MIN: f64 = 0.95;
+/// The same for a long run, in which a few percent add up to a queue of seconds.
+const LONG_RUN_KEPT_MIN: f64 = 0.99;
+const LONG_RUN_SECONDS: f64 = 10.0;
 
 /// The overload of one broker in one or more rounds of a load.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,8 +24,8 @@ impl Overload {
     /// Returns the overload if any round missed its rate. The latency of only the other rounds
     /// would favour the broker.
     pub fn among<'a>(rounds: impl IntoIterator<Item = &'a Report>) -> Option<Self> {
-        let shares: Vec<_> = rounds.into_iter().map(Report::share_of_rate).collect();
-        let missed = shares.iter().flatten().filter(|it| **it < RATE_KEPT_MIN);
+        let shares: Vec<_> = rounds.into_iter().map(Report::missed_share).collect();
+        let missed = shares.iter().flatten();
         Some(Self {
             kept: missed.clone().copied().reduce(f64::min)?,
             rounds_missed: missed.count(),
@@ -33,8 +36,7 @@ impl Overload {
 
 impl fmt::Display for Overload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Rounding must not reach the share that counts as kept.
-        let percent = (100.0 * self.kept).min(100.0 * RATE_KEPT_MIN - 1.0);
+        let percent = 100.0 * self.kept;
         write!(f, "overloaded, kept {percent:.0} %")?;
         if self.rounds_missed < self.rounds {
             write!(f, " in {} of {} rounds", self.rounds_missed, self.rounds)?;
@@ -47,6 +49,18 @@ impl Report {
     /// Returns the overload if the run missed its rate.
     pub fn overload(&self) -> Option<Overload> {
         Overload::among([self])
+    }
+
+    /// Returns the share of the rate that was kept, if it is too low.
+    fn missed_share(&self) -> Option<f64> {
+        let least = if self.seconds < LONG_RUN_SECONDS {
+            RATE_KEPT_MIN
+        } else {
+            LONG_RUN_KEPT_MIN
+        };
+        let share = self.share_of_rate().filter(|it| *it < least)?;
+        // Rounding to a percent must not reach the share that counts as kept.
+        Some(share.min(least - 0.01))
     }
 
     /// Returns the share of the offered rate that a valid open loop kept.

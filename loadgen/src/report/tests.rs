@@ -156,6 +156,20 @@ fn a_run_that_missed_its_rate_has_latencies_only_in_its_json() {
 }
 
 #[test]
+fn a_long_run_must_keep_nearly_all_of_its_rate() {
+    let overloads = [(4.0, 0.97), (30.0, 0.97), (30.0, 0.995)].map(|(seconds, kept)| {
+        let report = Report {
+            seconds,
+            rate_kept: Some(kept),
+            ..Report::default()
+        };
+        report.overload().is_some()
+    });
+
+    assert_eq!(overloads, [false, true, false]);
+}
+
+#[test]
 fn steal_time_marks_its_round_and_small_segments_are_named_once() {
     let reports = [(1, 0.01), (2, 0.07)].map(|(round, steal)| {
         let mut report = Report::new("bulk", "kafka", &outcome(0), sampled());

@@ -6,15 +6,12 @@ use super::accumulator::Batch;
 use crate::LoadError;
 use crate::ledger::{BatchLog, StoredBatch};
 use crate::measure::{Side, Tally};
+use crate::rate::{late_after, overdue_after};
 use crate::responses::Produced;
 use crate::route::Numbering;
 use crate::sender::Job;
 use crate::stamp::waited_ns;
 use thalweg_base::IdMap;
-
-/// The wait, beyond the linger, after which a record that is unacknowledged at the end of a run
-/// counts against the rate. Younger records are in flight in a healthy run too.
-const GRACE: Duration = Duration::from_millis(100);
 
 /// The results of some producers, even if they failed.
 #[derive(Default)]
@@ -33,8 +30,10 @@ pub struct Totals {
     pub batches: u64,
     pub records: u64,
     pub bytes: u64,
-    /// The records that were unacknowledged for longer than the grace period when the run stopped.
+    /// The records that were unacknowledged for longer than `late_after` when the run stopped.
     pub late: u64,
+    /// When the last producer was connected and began to be measured.
+    pub started_ns: u64,
 }
 
 impl ProducerResult {
@@ -53,28 +52,9 @@ impl ProducerResult {
         self.totals.records += other.totals.records;
         self.totals.bytes += other.totals.bytes;
         self.totals.late += other.totals.late;
+        self.totals.started_ns = self.totals.started_ns.max(other.totals.started_ns);
         self.failure = self.failure.take().or(other.failure);
     }
-
-    /// Returns the fraction of an open loop's rate that was kept. Records per second would mislead
-    /// in a short run, which ends with many of its records in flight.
-    pub fn rate_kept(&self, job: &Job<'_>, elapsed: Duration) -> Option<f64> {
-        let rate = job.rate? as f64;
-        let records = self.side.records as f64;
-        let missed = match job.quota {
-            Some(_) => rate * elapsed.saturating_sub(grace(job)).as_secs_f64() - records,
-            None => self.totals.late as f64,
-        };
-        Some(if missed > 0.0 {
-            records / (records + missed)
-        } else {
-            1.0
-        })
-    }
-}
-
-fn grace(job: &Job<'_>) -> Duration {
-    GRACE + job.plan.linger
 }
 
 pub struct Recorder<'a> {
@@ -133,7 +113,7 @@ impl<'a> Recorder<'a> {
         }
         self.tally.latencies_since(&batch.due_us, now_ns);
         if let Some(since_stop_ns) = now_ns.checked_sub(self.job.shared.stopped_ns()) {
-            let late_ns = since_stop_ns + grace(&self.job).as_nanos() as u64;
+            let late_ns = since_stop_ns + late_after(self.job.plan).as_nanos() as u64;
             let is_late = |due_us: &u32| waited_ns(*due_us, now_ns) > late_ns;
             self.totals.late += batch.due_us.partition_point(is_late) as u64;
         }
@@ -151,8 +131,10 @@ impl<'a> Recorder<'a> {
 
     /// Records `count` records that had waited for `ns` when the run ended without them.
     pub fn on_unacknowledged(&mut self, ns: u64, count: u64) {
-        if Duration::from_nanos(ns) > grace(&self.job) {
+        if Duration::from_nanos(ns) > late_after(self.job.plan) {
             self.totals.late += count;
+        }
+        if Duration::from_nanos(ns) > overdue_after(self.job.plan) {
             self.tally.overdue(ns, count);
         }
     }

@@ -94,6 +94,9 @@ impl Worker<'_> {
         let phase = self.job.shared.phase();
         if self.phase.replace(phase) != Some(phase) {
             let now_ns = self.job.shared.now_ns();
+            if phase == Phase::Measure {
+                self.recorder.totals.started_ns = now_ns;
+            }
             for producer in &mut self.producers {
                 producer.enter(phase, now_ns, &mut self.recorder);
             }

@@ -160,7 +160,10 @@ impl Observer for Replays {
 fn a_replay_verifies_one_partition_and_then_all_each_with_empty_caches() {
     // Reading back takes one fetch of each partition, so only the replays are spoiled.
     for fault in [Fault::None, Fault::SpoilFetches(6)] {
-        let plan = plan(&Stub::with(fault));
+        let plan = Plan {
+            batch_bytes: ByteCount(1_000),
+            ..plan(&Stub::with(fault))
+        };
         let options = Options {
             replays: true,
             ..Options::default()
@@ -176,4 +179,20 @@ fn a_replay_verifies_one_partition_and_then_all_each_with_empty_caches() {
         assert!((200..500).contains(&one.records), "{one:?}");
         assert_eq!(outcome.holds(), fault == Fault::None);
     }
+}
+
+#[test]
+fn a_group_whose_broker_dies_has_lost_nothing() {
+    let plan = Plan {
+        workload: Workload::Both,
+        joins: true,
+        rate: None,
+        batch_bytes: ByteCount(200),
+        ..plan(&Stub::with(Fault::Die(200)))
+    };
+
+    let outcome = outcome(&plan, Batching::Java);
+
+    assert!(outcome.failure.is_some());
+    assert_eq!(outcome.verdict.lost, 0);
 }
