@@ -16,7 +16,7 @@ import sys
 import time
 from typing import NamedTuple
 
-from loopback import SingleNode
+from harness import SingleNode
 from relay import HOST, Relays, deliver, receive
 
 PRODUCE = 0

@@ -4,6 +4,26 @@
 step presets      rotating 120 alone python,release 'every preset of loadgen runs and loses no record'
 step results_page rotating  90 alone java,release 'the results page has floors, retention, a chart over time and the Java client'
 step instructions rotating 120 idle  valgrind,release 'instructions per batch are within 5 % of the recorded ones'
+step own_workload ci        60 shared python3 'a workload file works in each command of loadgen, with HTML reports'
+step slow_broker  rotating 120 alone python3,java "behind a slow broker, loadgen's requests grow as those of Apache's producer do"
+step cross_check  rotating 180 alone python3,java,go 'three clients run the pipeline on Thalweg and on Kafka'
+
+step_own_workload() { try_loadgen own_workload; }
+
+step_slow_broker() { try_loadgen slow_broker; }
+
+step_cross_check() {
+    (cd tests/clients/go && go_tool test ./fixed_rate &&
+        go_tool build -o "$TARGET/tests/go/" ./fixed_rate) &&
+        try_loadgen cross_check "$TARGET/tests/go/fixed_rate"
+}
+
+try_loadgen() { # a script, and its arguments between loadgen and the folder
+    timeout -k 9 600 python3 "tests/nodes/$1.py" "$TARGET"/tests/{thalweg,loadgen} "${@:2}" \
+        "$SCRATCH" && return
+    log_ends "$SCRATCH"/*.log
+    return 1
+}
 
 step_presets() {
     "$TARGET/tests/loadgen" smoke --thalweg-bin "$TARGET/tests/thalweg" \

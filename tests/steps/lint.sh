@@ -21,7 +21,8 @@ step_format() {
     cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check
 }
 
-STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner)
+STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
+    loadgen/cross_check_pipeline.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py)
 
@@ -31,6 +32,7 @@ step_python_lint() {
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
         tests/nodes/{dashboard,stalled_core}.py tests/clients/security.py \
+        tests/nodes/{cross_check,own_workload,slow_broker}.py \
         tests/clients/{apicurio,decoding,random_schemas}.py \
         tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py \
         "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
@@ -45,7 +47,7 @@ step_shell_lint() {
         tuning/packages/debian/preinst
 }
 
-step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader); }
+step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader ./fixed_rate); }
 
 step_js_lint() {
     run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js &&

@@ -19,7 +19,8 @@ on_change 'src/console src/docs/http-api.md' console_manage http_api
 on_change 'src/schema' decoding
 on_change 'src/cli/monitoring src/shard/metrics' prometheus
 on_change 'src/glommio' glommio
-on_change 'src/load loadgen/src' plug presets results_page
+on_change 'src/load loadgen/src' slow_broker plug presets results_page
+on_change 'loadgen/cross* loadgen/src/java tests/clients/go/fixed_rate' cross_check
 on_change 'Cargo.toml Cargo.lock' crates instructions
 on_change 'tuning/packages tuning/thalweg.service tests/installed' installed
 on_change 'tuning/Dockerfile tuning/image tests/installed' testcontainers
