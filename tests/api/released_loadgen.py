@@ -9,9 +9,9 @@ import json
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
-import tomllib
 from rustdoc import Artifacts
 
 
