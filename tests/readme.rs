@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
+use crate::support::loadgen;
 use blocks::{Block, readme, spans, split, table};
 use session::Session;
 use thalweg::log::TOPIC_CONFIGS;

@@ -16,7 +16,7 @@ use super::placement::Site;
 pub const ROOT: &str = "root";
 
 /// The modules that log and their ancestors, sorted. Names use dots because `kafka-configs` rejects
-/// colons. `tests/tidy.rs` compares this list with the source.
+/// colons. `tests/tidy` compares this list with the source.
 pub const LOGGERS: &[&str] = &[
     "thalweg",
     "thalweg.cluster",

@@ -14,7 +14,8 @@ pub enum Batching {
     /// lingered. Tailing consumers list up to 512 partitions in every fetch.
     Librdkafka,
     /// All batches have one size. At a fixed rate, it is what is due within the linger. A broker
-    /// that responds slowly gets no larger batches, so it is overloaded sooner than by real clients.
+    /// that responds slowly gets no larger batches, so it is overloaded sooner than by real
+    /// clients.
     Fixed,
 }
 

@@ -90,8 +90,8 @@ fn share_by_trend(samples: &[(f64, f64)], tolerance_seconds: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Returns the percentage kept in 30 s at 1,000 records/s, from the seconds of the schedule that
-    /// were acknowledged and consumed by each time.
+    /// Returns the percentage kept in 30 s at 1,000 records/s, from the seconds of the schedule
+    /// that were acknowledged and consumed by each time.
     fn percent(acknowledged: fn(f64) -> f64, consumed: fn(f64) -> f64, late: u64) -> f64 {
         let plan = Plan {
             rate: Some(1_000),

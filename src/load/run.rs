@@ -329,7 +329,8 @@ fn quota(job: &Job<'_>) -> Option<u64> {
     })
 }
 
-/// Adds the producers' results, the duration and the kept rate to `outcome`, and returns the ledger.
+/// Adds the producers' results, the duration and the kept rate to `outcome`, and returns the
+/// ledger.
 fn close_measurement(
     driver: &RunDriver<'_>,
     produced: ProducerResult,

@@ -4,8 +4,8 @@
 //! due time (4), all big-endian; filler follows. A stream is one producer's records for one
 //! partition: `producer * partitions + partition`.
 //!
-//! The checksum is the filler's CRC-32C, which is computed once per run, combined with a hash of the
-//! other fields. So stamping a record does not read its filler.
+//! The checksum is the filler's CRC-32C, which is computed once per run, combined with a hash of
+//! the other fields. So stamping a record does not read its filler.
 
 use thalweg_base::crc::crc32c;
 

@@ -203,7 +203,7 @@ install_prometheus() {
 twice() { "$@" || { echo "once more: $*"; sleep 5; "$@"; }; }
 
 # TESTED has the volatile disk and the planted bugs. TRIED is the broker as users get it.
-TESTED=(--locked --profile sim --workspace --features thalweg/faults)
+TESTED=(--locked --profile sim --workspace --exclude protobuf-build --features thalweg/faults)
 TRIED=(--locked --profile release -p thalweg -p loadgen --bench instructions)
 # Incremental state slows a first check.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}

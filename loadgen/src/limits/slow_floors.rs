@@ -1,6 +1,6 @@
 //! Removes the bare writers and servers that were slower than a broker.
 //!
-//! They are meant as a lower bound of latency. One that a broker beats was disturbed, or writes in
+//! They are meant as a lower bound of latency. One above a broker's was disturbed, or writes in
 //! a way that suits the device less, and bounds nothing.
 
 use std::collections::BTreeSet;

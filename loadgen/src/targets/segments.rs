@@ -78,9 +78,9 @@ mod tests {
 
     #[test]
     fn a_plan_with_its_own_segments_or_without_retention_is_unchanged() {
-        let own = ("segment.bytes".to_owned(), "2000000".to_owned());
+        let size = ("segment.bytes".to_owned(), "2000000".to_owned());
 
-        assert_eq!(reduced_mib(1, |it| it.configs.push(own)), None);
+        assert_eq!(reduced_mib(1, |it| it.configs.push(size)), None);
         assert_eq!(reduced_mib(1, |it| it.configs.clear()), None);
     }
 }

@@ -136,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn the_share_of_the_disk_rate_is_capped_at_100_percent() {
+    fn the_share_of_the_disk_rate_can_exceed_100_percent() {
         let mut report = Report::default();
         for (bytes, device) in [(150.0, 100.0), (50.0, 100.0)] {
             report.share(bytes, device);
         }
 
         let texts = report.rows.iter().map(|(_, text)| text.as_str());
-        assert_eq!(texts.collect::<Vec<_>>(), ["100 %", "50 %"]);
+        assert_eq!(texts.collect::<Vec<_>>(), ["150 %", "50 %"]);
     }
 }

@@ -188,8 +188,8 @@ impl<'a> Accumulator<'a> {
         }
     }
 
-    /// Takes the batches of one request to `leader`, ordered by partition. As in Kafka, batches that
-    /// are not ready yet go along with one that is.
+    /// Takes the batches of one request to `leader`, ordered by partition. As in Kafka, batches
+    /// that are not ready yet go along with one that is.
     pub fn drain(&mut self, leader: usize, now_ns: u64) -> Vec<Batch> {
         let mut chosen = Vec::new();
         let mut records = 0;
@@ -245,8 +245,8 @@ impl<'a> Accumulator<'a> {
         &self.partitions[self.partitioner.at_turn(self.turn) as usize]
     }
 
-    /// Chooses a record's partition. Without keys, a partition gets a full batch's worth of records,
-    /// and then keeps its turn until its open batch is full or sent (KIP-794).
+    /// Chooses a record's partition. Without keys, a partition gets a full batch's worth of
+    /// records, and then keeps its turn until its open batch is full or sent (KIP-794).
     fn next_partition(&mut self) -> GlobalPartition {
         if self.spreads_records() {
             return self.partitioner.of_random_key(&mut self.random);

@@ -173,7 +173,7 @@ impl<'a> Producer<'a> {
         now_ns: u64,
         recorder: &mut Recorder<'_>,
     ) -> Result<(), LoadError> {
-        while self.leaders[leader].has_room() {
+        while self.leaders[leader].has_capacity() {
             while self.can_fill(leader) {
                 let is_unused = |it: usize| self.leaders[it].window == 0;
                 let added = self.accumulator.append_full(now_ns, is_unused);
@@ -185,7 +185,7 @@ impl<'a> Producer<'a> {
             let sent_ns = self.job.shared.now_ns();
             let batches = self.accumulator.drain(leader, sent_ns);
             let connection = self.leaders[leader].connection.as_mut();
-            let connection = connection.expect("it has room");
+            let connection = connection.expect("it has capacity");
             if self.job.rate.is_some() {
                 // A fixed request waits for its last batch. A wait for a response is no slip.
                 let ready = batches.iter().filter_map(|it| it.ready_ns);
@@ -211,7 +211,7 @@ impl<'a> Producer<'a> {
         Some(if self.allowance == 0 { 0 } else { ready_ns })
     }
 
-    /// Returns the earliest time at which a connection with room may have a request to send.
+    /// Returns the earliest time at which a connection with capacity may have a request to send.
     fn next_send_ns(&self) -> u64 {
         let mut new_batch_ns = u64::MAX;
         if let Some(schedule) = self.schedule.filter(|_| self.accepts_records()) {
@@ -225,8 +225,8 @@ impl<'a> Producer<'a> {
             Some(ready_ns) => ready_ns.min(new_batch_ns),
             None => new_batch_ns,
         };
-        let with_room = (0..self.leaders.len()).filter(|it| self.leaders[*it].has_room());
-        with_room.map(send_ns).min().unwrap_or(u64::MAX)
+        let with_capacity = (0..self.leaders.len()).filter(|it| self.leaders[*it].has_capacity());
+        with_capacity.map(send_ns).min().unwrap_or(u64::MAX)
     }
 
     fn set_windows(&mut self) {
@@ -251,10 +251,10 @@ impl<'a> Producer<'a> {
 }
 
 impl Leader<'_> {
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         // Batches that were made for a former leader are sent even if this one is otherwise unused.
         let window = self.window.max(1);
-        (self.connection.as_ref()).is_some_and(|it| it.has_room(window))
+        (self.connection.as_ref()).is_some_and(|it| it.has_capacity(window))
     }
 }
 

@@ -77,7 +77,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Returns true if another request may be pushed.
-    pub fn has_room(&self, window: usize) -> bool {
+    pub fn has_capacity(&self, window: usize) -> bool {
         // An expiring login is renewed once no response is outstanding.
         self.in_flight.len() < window
             && self.out.len() < WRITE_BYTES

@@ -1,7 +1,7 @@
 //! A core's event loop: collect events, run each shard, execute its actions, and sleep.
 //!
 //! Only `Machine::handle` makes decisions; `gather`, `perform` and `idle` do the I/O.
-//! `tests/tidy.rs` keeps this loop short, because the simulator does not cover logic placed here.
+//! `tests/tidy` keeps this loop short, because the simulator does not cover logic placed here.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

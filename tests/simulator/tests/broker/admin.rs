@@ -8,10 +8,7 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,
 };
-use thalweg_wire::messages::create_partitions_request::{
-    CreatePartitionsAssignment, CreatePartitionsTopic,
-};
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsAssignment;
 
 const GROUP: i8 = 32;
 const SUBTRACT: i8 = 3;

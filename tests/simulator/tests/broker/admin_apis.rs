@@ -8,8 +8,6 @@ use thalweg_wire::messages::alter_partition_reassignments_request::{
 };
 use thalweg_wire::messages::create_acls_request::AclCreation;
 use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
-use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use thalweg_wire::messages::delete_records_response::DeleteRecordsPartitionResult;
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::describe_producers_request::TopicRequest as ProducersTopic;
 use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};

@@ -2,7 +2,6 @@
 
 use super::configs::{APPEND, BROKER, DELETE, Edits, SET, TOPIC, describe_of, edit_of};
 use super::*;
-pub use simulator::broker::broker_configs::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,

@@ -4,9 +4,6 @@
 use super::*;
 pub use simulator::broker::epochs::*;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 
 /// Returns the leader epoch of each partition from a Metadata response.
 fn leader_epochs(broker: &mut Broker, socket: SocketId) -> Vec<i32> {

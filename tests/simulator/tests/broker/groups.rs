@@ -5,11 +5,7 @@ pub use simulator::broker::groups::*;
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::describe_groups_response::DescribedGroup;
-use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use thalweg_wire::messages::leave_group_request::MemberIdentity;
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use thalweg_wire::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };

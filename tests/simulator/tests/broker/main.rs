@@ -52,17 +52,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use simulator::broker::*;
-use thalweg_admin::Loggers;
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
-use thalweg_journal::Settings;
 use thalweg_runtime::Watched;
-use thalweg_runtime::sim::{DiskFaults, Notice, SocketId, World};
-use thalweg_shard::{Addresses, Shard, ShardConfig, ShardError};
+use thalweg_runtime::sim::{DiskFaults, SocketId, World};
+use thalweg_shard::{Shard, ShardConfig};
 use thalweg_wire::batch::{BatchBuilder, records};
-use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::create_topics_request::CreatableTopic;
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg_wire::messages::produce_response::PartitionProduceResponse;
 use thalweg_wire::messages::*;
 use thalweg_wire::{StrBytes, client};
 

@@ -3,7 +3,6 @@
 use super::configs::{SET, TOPIC};
 use super::transactions::committed;
 use super::*;
-pub use simulator::broker::mirror_append::*;
 use simulator::clients::copied::*;
 use thalweg_base::limits::LOST_GROUP_INDEXES;
 use thalweg_wire::batch::{BatchHeader, Codec};

@@ -6,10 +6,7 @@ use super::*;
 pub use simulator::broker::share_lag::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::alter_share_group_offsets_request::*;
-use thalweg_wire::shares::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupToDescribe, Lag,
-    PartitionOffsets,
-};
+use thalweg_wire::shares::Lag;
 
 #[test]
 fn lag_counts_unfinished_records_and_survives_a_crash() {

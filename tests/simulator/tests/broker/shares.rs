@@ -4,10 +4,7 @@ use super::*;
 pub use simulator::broker::shares::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
-use thalweg_wire::shares::{
-    AcknowledgementBatch, FetchedPartition, NamedPartition, NamedTopic, ShareAcknowledgeRequest,
-    ShareFetchRequest, ShareFetchResponse,
-};
+use thalweg_wire::shares::ShareFetchRequest;
 
 pub const RELEASE: i8 = 2;
 

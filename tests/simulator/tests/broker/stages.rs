@@ -3,9 +3,8 @@
 use super::security::quota_of;
 use super::*;
 pub use simulator::broker::stages::*;
-use thalweg_base::activity::Activity;
 use thalweg_base::random::Random;
-use thalweg_base::stages::{SLOW_REQUESTS_MAX, SlowRequest, Stage, StageReport, TimedApi};
+use thalweg_base::stages::{SLOW_REQUESTS_MAX, Stage, TimedApi};
 
 /// A disk whose operations take up to 20 s.
 pub const SLOW_DISK: DiskFaults = DiskFaults {

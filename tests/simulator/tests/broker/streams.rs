@@ -5,8 +5,8 @@ use super::*;
 pub use simulator::broker::streams::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::streams::{
-    DescribedGroup, KeyValue, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TopicInfo, Topology,
+    DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, Topology,
 };
 
 const MISSING_INTERNAL_TOPICS: i8 = 3;

@@ -6,9 +6,6 @@ use super::*;
 pub use simulator::broker::transactional_offsets::*;
 use thalweg_groups::partition_of;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 
 const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
 

@@ -5,7 +5,6 @@ pub use simulator::broker::transactions::*;
 use thalweg_groups::partition_of;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::batch::{BatchHeader, Marker};
 use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use thalweg_wire::messages::fetch_response::PartitionData;
 use thalweg_wire::messages::offset_fetch_request::*;

@@ -2,7 +2,7 @@
 //! partitions of three replicas. The cluster starts, loses its controller, and gets it back. Then a
 //! new node joins and gets its share, in clusters of up to `THALWEG_SIM_BALANCED_NODES` nodes.
 //!
-//!     THALWEG_SIM_NODES=12,50,150 cargo test --profile sim -p simulator scale -- --nocapture
+//!     THALWEG_SIM_NODES=12,50,150 cargo test --profile sim -p simulator scale:: -- --nocapture
 //!
 //! Counts and simulated times are asserted. Processor time is only printed.
 

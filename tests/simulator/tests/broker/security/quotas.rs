@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::shares::{Member, fetched_partition, values_of};
-pub use simulator::broker::security::quotas::*;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
