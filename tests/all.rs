@@ -3,7 +3,7 @@
 //!     cargo test --test all serve::    one module
 //!
 //! They are one program, so that `support` is compiled and the library is linked only once. They
-//! share a process, so a test must not change its environment or working directory.
+//! share a process, so a test that changes process-wide state uses `support::in_child_process`.
 
 mod support;
 

@@ -258,7 +258,8 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert!(output.status.success(), "{printed}");
     let after = fs::read_to_string(&readme).expect("text");
-    assert!(after.starts_with("before\n| | Thalweg | Kafka |\n"));
+    let head = "before\n| | Thalweg | Thalweg, relaxed | Kafka |\n";
+    assert!(after.starts_with(head), "{after}");
     assert!(after.ends_with("\n\nafter\n"), "{after}");
     for row in ["| 50,000 records/s: ", "| highest rate with 64 KiB batches"] {
         assert!(after.contains(row), "{after}");

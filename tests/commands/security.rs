@@ -274,9 +274,14 @@ impl load::Observer for NoObserver {}
 
 #[test]
 fn commands_and_every_workload_outlive_their_first_session() {
+    // The installed settings would apply to the clients of all other tests.
+    let test = "commands::security::commands_and_every_workload_outlive_their_first_session";
+    crate::support::in_child_process(test, outlive_first_session);
+}
+
+fn outlive_first_session() {
     let secured = Secured::start(Scratch::new("sessions"), "connections.max.reauth.ms=2500");
     let security = command_config::read(&secured.scratch.path("admin"));
-    // No other test of this program opens a connection with the installed settings.
     security.expect("valid").install();
     let address = secured.address("SASL_SSL");
     let mut produce = command(&address.to_string(), "produce t");
