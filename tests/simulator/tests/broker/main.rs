@@ -4,6 +4,7 @@ mod admin;
 mod admin_apis;
 mod broker_configs;
 mod broker_ids;
+mod clients;
 mod consumer_groups;
 mod conversions;
 mod damage;

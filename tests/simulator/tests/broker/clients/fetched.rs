@@ -1,11 +1,8 @@
 //! Tests that an invalid Fetch response is refused.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 pub use simulator::clients::fetched::*;
-use thalweg_wire::batch::{BatchHeader, Marker};
 use thalweg_wire::messages::fetch_response::PartitionData;
 
 #[test]

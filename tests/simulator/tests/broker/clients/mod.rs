@@ -2,7 +2,3 @@
 
 mod fetched;
 mod order;
-
-use bytes::Bytes;
-
-pub use simulator::clients::*;

@@ -1,7 +1,5 @@
 //! Tests that records in a wrong order are found.
 
-use std::collections::BTreeMap;
-
 pub use simulator::clients::order::*;
 use thalweg_base::Ticks;
 
