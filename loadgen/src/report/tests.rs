@@ -140,7 +140,7 @@ fn disk_usage_is_reported_per_byte_per_second_and_per_acknowledgement() {
 
 #[test]
 fn a_run_that_missed_its_rate_has_latencies_only_in_its_json() {
-    for (kept, is_overloaded) in [(0.95, false), (0.949, true)] {
+    for (kept, is_overloaded) in [(0.99, false), (0.949, true)] {
         let mut outcome = outcome(0);
         outcome.rate_kept = Some(kept);
 
