@@ -22,6 +22,8 @@ Json = dict[str, Any]
 GO_MODULE = Path(__file__).resolve().parent.parent / "tests/clients/go"
 #: As in src/report/overload.rs.
 RATE_KEPT_MIN = 0.95
+LONG_RUN_KEPT_MIN = 0.99
+LONG_RUN_SECONDS = 10
 #: The later clients find most of Kafka's code compiled, and get this share of the warm-up's limit.
 LATER_WARM_UP_SHARE = 0.35
 HEADER = """\
@@ -84,8 +86,9 @@ def row(client: str, report: Json) -> str:
     produced = report["produced"]
     text = f"{report['broker_name']:<9}{client:<11}"
     kept = report["rate_kept"]
-    if kept < RATE_KEPT_MIN:
-        return f"{text}  overloaded, kept {int(100 * kept)} %"
+    least = RATE_KEPT_MIN if report["seconds"] < LONG_RUN_SECONDS else LONG_RUN_KEPT_MIN
+    if kept < least:
+        return f"{text}  overloaded, kept {100 * min(kept, least - 0.01):.0f} %"
     text += f"{100 * kept:7.1f} %"
     for side in [produced, report["consumed"]]:
         for percentile in ["p50", "p99"]:
