@@ -240,7 +240,8 @@ fn the_results_on_the_first_screen_are_in_the_generated_table() {
     assert!(figures.len() >= 3, "{figures:?}");
     for figure in figures {
         let figure = figure.trim_end_matches('.');
-        assert!(cells.iter().any(|it| it == figure), "{figure}");
+        let median = format!("{figure} (");
+        assert!(cells.iter().any(|it| it.starts_with(&median)), "{figure}");
     }
 }
 

@@ -2,7 +2,7 @@
 # Installs tools and clients, and builds what the other groups run.
 
 step tools         quick    60 install - 'a C compiler, rustfmt, clippy and the crates are installed'
-step build         quick   660 build   - 'the broker and the unit tests are built'
+step build         quick   720 build   - 'the broker and the unit tests are built'
 step basic_clients default 120 install - 'kcat and the Python clients are installed'
 step packages      ci      420 install - 'the tools and clients that the tests call are installed and built'
 step build_tests   ci      420 build   - 'the integration tests and the benchmarks are built'

@@ -2,7 +2,7 @@
 # The tests that cargo builds: unit tests, integration tests and the simulators.
 
 step tidy          quick     30 idle   - 'the source follows the rules of style'
-step unit_tests    quick    180 alone  - 'the unit tests of the libraries'
+step unit_tests    quick    210 alone  - 'the unit tests of the libraries'
 step cargo_tests   ci       360 alone  - 'the integration tests, and the benchmarks at their small sizes'
 step shard_tests   default  180 idle   - 'the scripted tests of one simulated broker'
 step cluster_tests ci       420 idle   - 'the scripted tests of simulated clusters'

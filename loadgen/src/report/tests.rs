@@ -140,14 +140,14 @@ fn disk_usage_is_reported_per_byte_per_second_and_per_acknowledgement() {
 
 #[test]
 fn a_run_that_missed_its_rate_has_latencies_only_in_its_json() {
-    for (kept, is_overloaded) in [(0.99, false), (0.949, true)] {
+    for (kept, is_overloaded) in [(0.99, false), (0.989, true)] {
         let mut outcome = outcome(0);
         outcome.rate_kept = Some(kept);
 
         let report = Report::new("a run", "a broker", &outcome, sampled());
 
         let table = report.table();
-        assert_eq!(table.contains("overloaded, kept 94 %"), is_overloaded);
+        assert_eq!(table.contains("overloaded, kept 98 %"), is_overloaded);
         assert_eq!(table.contains("p99"), !is_overloaded, "{table}");
         assert_eq!(report.latency().is_none(), is_overloaded);
         let json = serde_json::to_value(&report).unwrap();
