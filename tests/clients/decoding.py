@@ -33,7 +33,7 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from harness import free_port, wait_for
+from harness import free_port, running, wait_for
 from random_schemas import (
     avro_type,
     comparable,
@@ -250,10 +250,12 @@ def check(random, folder, registry, stack):
                 f"ssl.truststore.location={gateway.certificate}"]
     properties = ["--command-config", folder / "client.properties"]
     properties[1].write_text("".join(f"schema.registry.{it}\n" for it in settings))
-    broker = stack.enter_context(subprocess.Popen(
+    log = folder / "broker.log"
+    stack.enter_context(running(
         [thalweg, "serve", "--data-dir", folder / "data", "--cores", "1", "--listen", bootstrap,
-         "--console", console, *(f"--override=console.schema.registry.{it}" for it in settings)]))
-    stack.callback(broker.kill)
+         "--console", console, *(f"--override=console.schema.registry.{it}" for it in settings)],
+        log))
+    stack.callback(lambda: print(log.read_text(), end=""))
     wait_for("the console answers", lambda: get(f"http://{console}/"))
     wait_for("the registry is ready", lambda: registry.subjects() is not None)
 
