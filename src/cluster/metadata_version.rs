@@ -44,11 +44,14 @@ pub enum MetadataVersion {
     LastCopy = 13,
     /// The topic config `mirror.state`, and journal entries that a mirror has copied.
     Mirror = 14,
+    /// Clean elections that count as proof after a restart too, set-aside copies that expire, and
+    /// retention defaults that only the running brokers decide.
+    FaultModel = 15,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::Mirror;
+    pub const LATEST: Self = Self::FaultModel;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {
