@@ -50,8 +50,8 @@ impl Deadline {
     }
 }
 
-/// Detects pauses of the process, or of one connection. A request that is read after one may have
-/// waited in its socket since the pause began, and its client may have given up long ago.
+/// Detects pauses of the process. A request that is read after one may have waited in its socket
+/// since the pause began, and its client may have given up long ago.
 #[derive(Clone, Debug, Default)]
 pub struct Pauses {
     /// The time of the last turn, and the version of the metadata in it.

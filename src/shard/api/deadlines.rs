@@ -89,8 +89,8 @@ impl Shard {
 
     /// Returns the time from which a DeleteRecords deletes nothing more. The timeout counts from
     /// the start of a pause that has just ended.
-    pub(super) fn deletion_deadline(&self, request: &RequestContext, timeout_ms: i32) -> Ticks {
-        let arrival = self.strict_deadline(request, Span(0));
+    pub(super) fn deletion_deadline(&self, received: Ticks, timeout_ms: i32) -> Ticks {
+        let arrival = self.deadline_since(received, Span(0));
         let timeout = u64::try_from(timeout_ms).ok().filter(|it| *it > 0);
         let timeout = timeout.map_or(RESPONSE_WAIT_MAX, Span::millis);
         self.turn.pauses.backdated(arrival).respond_by() + timeout
@@ -99,20 +99,7 @@ impl Shard {
     /// Returns the deadline of a call's commands, or `None` if they are not a client's.
     pub(super) fn deadline_of(&self, call: &Proposer) -> Option<Deadline> {
         let request = call.request()?;
-        Some(match call {
-            Proposer::DeleteTopics(_) | Proposer::AlterConfigs(_) => {
-                self.strict_deadline(request, request.timeout())
-            }
-            _ => self.deadline_since(request.since, request.timeout()),
-        })
-    }
-
-    /// Returns the deadline of a request that can delete records. It includes the time for which
-    /// the connection was not read. A throttle only delays other requests, as in Kafka.
-    pub(super) fn strict_deadline(&self, request: &RequestContext, timeout: Span) -> Deadline {
-        let deadline = self.deadline_since(request.since, timeout);
-        let connection = self.clients.connections.get(request.connection);
-        connection.map_or(deadline, |it| it.backdated(deadline, request.since))
+        Some(self.deadline_since(request.since, request.timeout()))
     }
 
     /// Returns the deadline of commands whose client does not wait for them, but repeats its

@@ -51,9 +51,9 @@ impl Clients {
             timings.client.activity.counts.in_bytes += count as u64;
         }
         connection.receiving = false;
-        match count {
-            0 => connection.eof = true,
-            _ => connection.note_bytes(now),
+        connection.eof |= count == 0;
+        if count > 0 {
+            connection.note_bytes(now);
         }
         self.received_bytes += count as u64;
         if connection.lingering.is_some() {
@@ -200,7 +200,6 @@ impl Clients {
         let decodes = may_decode(connection, self.budget.turn + 1, is_busy) == Decode::Now;
         let whole = connection.inbound.has_whole_frame();
         if is_paused || whole || !decodes {
-            connection.note_unread(turn.now.ticks);
             // Back-pressure may have ended for a complete frame. If not, other connections should
             // not wait behind a partial frame that is not being received.
             let ended = self.connections.end_frame(id);
@@ -240,7 +239,6 @@ impl Clients {
     /// frame in a large block, which each waiting producer would otherwise keep.
     #[cold]
     fn wait_for_memory(&mut self, id: ConnectionId, turn: &mut Turn) {
-        self.with(id, |connection| connection.note_unread(turn.now.ticks));
         self.shrink_inbound(id);
         self.account(id);
         if !self.memory_watched {
@@ -264,7 +262,8 @@ impl Clients {
             None => connection.inbound.take_buffer(&self.pool),
         };
         let held = buffer.into.as_ref().map_or(0, Block::charge);
-        connection.note_receiving(now);
+        connection.receiving = true;
+        connection.receiving_since = now;
         actions.receive.push(Receive {
             connection: id,
             into: buffer.into,

@@ -28,7 +28,6 @@ use crate::config::layout::Layout;
 use crate::timers::Token;
 use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT, UNSENT_BYTES_MAX};
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
-use thalweg_cluster::deadline::{Deadline, Pauses};
 use thalweg_framing::{Inbound, Outbound};
 use thalweg_runtime::ListenerId;
 
@@ -103,10 +102,6 @@ pub struct Connection {
     opened: Ticks,
     /// The time of the last send or receive, or `None` before the first complete request.
     last_active: Option<Ticks>,
-    /// Since when a throttle or back-pressure has prevented the next receive.
-    unread_since: Option<Ticks>,
-    /// The earlier periods without a receive.
-    pauses: Pauses,
 }
 
 /// The IP address and listener against whose quotas a connection counts.
@@ -224,8 +219,6 @@ impl Connection {
             close_at: None,
             opened: now,
             last_active: None,
-            unread_since: None,
-            pauses: Pauses::default(),
         }
     }
 
@@ -262,30 +255,6 @@ impl Connection {
     pub fn admit(&mut self, quota: QuotaKey, now: Ticks) {
         self.quota = Some(quota);
         self.opened = now;
-    }
-
-    /// Records that the next receive must wait.
-    pub(crate) fn note_unread(&mut self, now: Ticks) {
-        self.unread_since.get_or_insert(now);
-    }
-
-    /// Records the start of a receive.
-    #[inline]
-    pub(crate) fn note_receiving(&mut self, now: Ticks) {
-        self.receiving = true;
-        self.receiving_since = now;
-        if let Some(since) = self.unread_since {
-            self.unread_since = None;
-            self.pauses.on_gap(since, now);
-        }
-    }
-
-    /// Returns the deadline of a request that was decoded at `decoded`, counted from the start of a
-    /// pause of this connection in which it may have arrived.
-    pub(crate) fn backdated(&self, deadline: Deadline, decoded: Ticks) -> Deadline {
-        let mut pauses = self.pauses.clone();
-        pauses.on_gap(self.unread_since.unwrap_or(decoded), decoded);
-        pauses.backdated(deadline)
     }
 
     /// Records the arrival of a complete request.

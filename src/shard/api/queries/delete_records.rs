@@ -27,7 +27,7 @@ impl Shard {
         request: DeleteRecordsRequest,
     ) {
         let mut call = QueryCall::new(context, QueryKind::DeleteRecords);
-        call.until = self.deletion_deadline(&context, request.timeout_ms);
+        call.until = self.deletion_deadline(context.since, request.timeout_ms);
         for topic in request.topics {
             call.topic(topic.name.clone());
             for partition in topic.partitions {

@@ -33,7 +33,6 @@ impl Shard {
         };
         let mut call = DeleteTopicsCall::new(context);
         let mut commands = Vec::new();
-        let deadline = self.strict_deadline(&context, context.timeout());
         for (mut topic, is_repeated) in dedup_by_name(topics, name_or_id) {
             let deletion = match &topic.name {
                 _ if !is_repeated => check_topic_deletion(&self.view(), &topic),
@@ -42,10 +41,7 @@ impl Shard {
             };
             let deletion = deletion.and_then(|(name, id)| {
                 let partitions = self.metadata.topic_named(&name)?.partition_count();
-                // A late request is refused, and a throttle would make its retry late too.
-                if self.turn.now.ticks < deadline.decide_by() {
-                    self.charge_mutation(context, partitions)?;
-                }
+                self.charge_mutation(context, partitions)?;
                 (topic.name, topic.topic_id) = (Some(name), id);
                 Ok(Some(Command::DeleteTopic { id }))
             });

@@ -217,7 +217,7 @@ fn a_share_consumer_does_not_escape_its_quota_by_reconnecting() {
 }
 
 #[test]
-fn a_deletion_that_times_out_on_a_throttled_connection_deletes_nothing() {
+fn a_throttle_delays_deletions_but_does_not_fail_them() {
     let (mut broker, admin) = secured(1);
     broker.set_quota(admin, "controller_mutation_rate", 1.0);
     broker.call(admin, &create_topic_request("large", 40, &[]), 4);
@@ -229,10 +229,7 @@ fn a_deletion_that_times_out_on_a_throttled_connection_deletes_nothing() {
     broker.advance(Span::seconds(40));
 
     let (_, late) = broker.reply::<DeleteRecordsRequest>(admin, 2);
-    let timed_out = thalweg_wire::ErrorCode::RequestTimedOut.code();
-    assert_eq!(late.topics[0].partitions[0].error_code, timed_out);
+    assert_eq!(late.topics[0].partitions[0].error_code, 0);
     let (_, late) = broker.reply::<DeleteTopicsRequest>(admin, 4);
-    assert_ne!(late.responses[0].error_code, 0);
-    assert_eq!(late.throttle_time_ms, 0);
-    assert_eq!(broker.call(admin, &topic, 4).responses[0].error_code, 0);
+    assert_eq!(late.responses[0].error_code, 0);
 }
