@@ -94,6 +94,7 @@ impl QuorumLog {
         let (command, known_version) = (client.command, client.known_version);
         let mut recent = [&self.recently_applied, &self.recently_proposed].into_iter();
         let has_conflict = recent.any(|it| it.conflicts_with(change, command, known_version));
-        has_conflict || known_version < self.seen_since
+        has_conflict
+            || known_version < self.seen_since && super::recent::added_acls(change).is_none()
     }
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use super::{Change, ChangeKind, NodeId};
 use crate::command::BrokerScope;
 use crate::deadline::DECISION_WAIT_MAX;
+use thalweg_access::AccessChange;
+use thalweg_access::acl::Acl;
 use thalweg_base::Ticks;
 
 /// Identifies a client's command however often it is sent: its node, and its first id there.
@@ -23,6 +25,8 @@ enum Resource {
     BrokerConfig(BrokerScope),
     GroupConfig(Arc<str>),
     Access,
+    /// The removal of an ACL, which is all that the addition of one can undo.
+    RemovedAcl(Acl),
     Roster,
     /// The leaders of replica sets, and whatever else has no name.
     Other,
@@ -56,6 +60,12 @@ pub(super) struct RecentChanges {
 impl RecentChanges {
     pub fn record(&mut self, change: &Change, command: CommandId) {
         self.periods[0].insert(Resource::of(change), (change.version, command));
+        if let ChangeKind::Access(access) = &change.kind
+            && let AccessChange::AclsRemoved(acls) = &**access
+        {
+            let removed = acls.iter().cloned().map(Resource::RemovedAcl);
+            self.periods[0].extend(removed.map(|it| (it, (change.version, command))));
+        }
     }
 
     pub fn expire(&mut self, now: Ticks) {
@@ -68,11 +78,25 @@ impl RecentChanges {
     /// Returns true if the resource of `change` was changed after `known_version`, by `command`
     /// itself or by one that may be newer. The earlier commands of its own node are older.
     pub fn conflicts_with(&self, change: &Change, command: CommandId, known_version: u64) -> bool {
-        let resource = Resource::of(change);
-        let mut last = self.periods.iter().filter_map(|it| it.get(&resource));
+        let resources = match added_acls(change) {
+            Some(acls) => acls.iter().cloned().map(Resource::RemovedAcl).collect(),
+            None => vec![Resource::of(change)],
+        };
+        let periods = self.periods.iter();
+        let mut last = periods.flat_map(|period| resources.iter().filter_map(|it| period.get(it)));
         last.any(|(version, by)| {
             let is_older = by.node == command.node && by.first_id < command.first_id;
             *version > known_version && !is_older
         })
     }
+}
+
+/// Returns the ACLs that a change adds, or `None` for any other change.
+pub(super) fn added_acls(change: &Change) -> Option<&[Acl]> {
+    if let ChangeKind::Access(access) = &change.kind
+        && let AccessChange::AclsAdded(acls) = &**access
+    {
+        return Some(acls);
+    }
+    None
 }

@@ -6,6 +6,8 @@ use super::*;
 use crate::deadline::{Deadline, RESPONSE_WAIT_MAX};
 use crate::test_world::World as MetadataWorld;
 use crate::{BrokerScope, Findings, MetadataVersion, Refusal, Registration};
+use thalweg_access::AccessCommand;
+use thalweg_access::acl::*;
 
 /// Messages with their senders and destinations.
 type Messages = Vec<(NodeId, NodeId, Vec<u8>)>;
@@ -224,4 +226,41 @@ fn older_nodes_get_no_new_message_and_no_command_after_its_deadline() {
 
     assert_eq!(cluster.result(2, token), Err(Refusal::TimedOut));
     assert_eq!(cluster.value().as_deref(), Some("in time"));
+}
+
+#[test]
+fn a_delayed_acl_conflicts_only_with_a_later_removal_of_the_same_acl() {
+    let acl = |name: &str| Acl {
+        resource: ResourceType::Topic,
+        pattern: PatternType::Literal,
+        name: name.into(),
+        principal: "User:*".into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    };
+    let filter = |name: &str| AclFilter {
+        resource: None,
+        pattern: PatternFilter::Any,
+        name: Some(name.into()),
+        principal: None,
+        host: None,
+        operation: None,
+        permission: None,
+    };
+    let create = |name| Command::Access(AccessCommand::CreateAcls(vec![acl(name)]));
+    let delete = |name| Command::Access(AccessCommand::DeleteAcls(vec![filter(name)]));
+    for (other, succeeds) in [("unrelated", true), ("late", false)] {
+        let mut cluster = cluster();
+        let token = cluster.request(2, &create("late"));
+        cluster.run_without(Span::millis(300), 2);
+        for command in [create(other), delete(other)] {
+            cluster.request(0, &command);
+            cluster.run_without(Span::millis(200), 2);
+        }
+
+        cluster.relink(2);
+
+        assert_eq!(cluster.result(2, token).is_ok(), succeeds, "{other}");
+    }
 }
