@@ -174,6 +174,9 @@ pub struct DiskError {
 }
 
 impl DiskError {
+    /// The `call` with which `DiskOp::Space` reports that the shard's files were deleted.
+    pub const DELETION_CHECK: &'static str = "check for deleted files";
+
     /// Returns true for a media error, which may affect only this position: EIO, ENODATA (block
     /// layer), EILSEQ (protection information) or EBADMSG (file system checksum).
     pub fn is_medium(&self) -> bool {

@@ -103,7 +103,12 @@ impl Machine for Shard {
                 connection,
                 outcome,
             } => self.secured(connection, outcome),
-            Event::Disk(done) => self.replicas.completed(now, done),
+            Event::Disk(done) => {
+                if let Err(error) = &done.result {
+                    self.stop_if_deleted(error);
+                }
+                self.replicas.completed(now, done);
+            }
             Event::Bound(outcome) => self.listeners_bound(outcome),
             Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
             Event::Mesh { from, message } => self.deliver(from, message),

@@ -14,6 +14,7 @@ use thalweg_base::limits::STOP_WAIT;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Command, NodeState, ReplicaSet};
 use thalweg_runtime::Actions;
+use thalweg_runtime::DiskError;
 
 use super::machine::Shard;
 use super::message::Message;
@@ -126,6 +127,18 @@ impl Shard {
         let is_led = |set: &ReplicaSet| set.leader == Some(self.config.node);
         let leads = image.sets().any(|set| is_led(set) && set.in_sync.len() > 1);
         leads || self.transfer_quorum_leadership()
+    }
+
+    /// Stops the node if this shard's files were deleted, so that it no longer counts as a replica.
+    #[cold]
+    pub(super) fn stop_if_deleted(&mut self, error: &DiskError) {
+        if error.call == DiskError::DELETION_CHECK && self.lifecycle.exit_code.is_none() {
+            thalweg_base::error!(
+                "the files of shard {} were deleted; the broker stops",
+                self.id
+            );
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
+        }
     }
 
     /// Starts the shutdown, after a stop signal or a fatal error.

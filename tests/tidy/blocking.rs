@@ -33,7 +33,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/real/descriptors.rs", 1, "before serving"),
     ("src/runtime/real/dial.rs", 1, "its thread"),
     ("src/runtime/real/directory.rs", 5, "before serving"),
-    ("src/runtime/real/files.rs", 15, "before serving, `helper`"),
+    ("src/runtime/real/files.rs", 17, "before serving, `helper`"),
     ("src/runtime/real/helper.rs", 3, "its thread"),
     ("src/runtime/real/open_files.rs", 1, "never waits"),
     ("src/runtime/real/ring/threads/workers.rs", 5, "its threads"),

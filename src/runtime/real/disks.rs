@@ -10,7 +10,7 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::{ShardDirectory, failed};
+use super::files::ShardDirectory;
 use super::helper::{Job, Work};
 use super::idle_poll::Wait;
 use super::open_files::{Helper, OpenFile, OpenFiles};
@@ -190,7 +190,11 @@ impl Disks {
                 let block = self.pool.take(length);
                 (ticket, file, at, Kind::Read { block, length })
             }
-            DiskOp::Space { .. } => return self.helpers[local].send(Work::Op(op)),
+            // A shard asks for its free space once per tick.
+            DiskOp::Space { .. } => {
+                self.shards[local].forget_deleted();
+                return self.helpers[local].send(Work::Op(op));
+            }
             // The descriptor of a recycled file would follow it if it was moved elsewhere.
             DiskOp::Prepare { file, .. } | DiskOp::Remove { file, .. } => {
                 self.shards[local].forget(file);
@@ -234,10 +238,6 @@ impl Disks {
     #[inline]
     fn issue(&mut self, ring: &mut Ring, request: Request, open: Result<Arc<OpenFile>, DiskError>) {
         let (local, ticket, at) = (request.local, request.ticket, request.at);
-        let open = open.and_then(|open| match open.is_unlinked(system::ticks()) {
-            true => Err(failed("use of a deleted file", request.file, libc::ENOENT)),
-            false => Ok(open),
-        });
         match open {
             Ok(open) => self.submit(
                 ring,

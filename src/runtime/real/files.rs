@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use crate::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::system::{self, Errno};
@@ -29,6 +29,8 @@ pub(super) struct ShardDirectory {
     buffered: bool,
     /// The highest number of the files that were there at the opening, or were created since.
     highest: AtomicU32,
+    /// Whether file 0, which a journal never removes, has been seen.
+    had_first_file: AtomicBool,
     /// The descriptors that the shard may use for files.
     pub(super) files_max: usize,
     /// The number of files that wait for the helper to close them.
@@ -49,6 +51,7 @@ impl ShardDirectory {
         let files = entries.filter_map(|it| file_of_name(it.ok()?.file_name().to_str()?));
         Ok(Self {
             highest: AtomicU32::new(files.max().map_or(0, |file| file.0)),
+            had_first_file: AtomicBool::new(path.join(FileId(0).name()).exists()),
             path: path.to_path_buf(),
             directory,
             buffered,
@@ -170,7 +173,18 @@ impl ShardDirectory {
         Ok(opened.map(UnlinkedFile::new))
     }
 
+    /// Executes `DiskOp::Space`. It fails if the directory was emptied, which an idle shard would
+    /// not notice otherwise.
     pub(super) fn space(&self) -> Result<DiskSpace, DiskError> {
+        match self.open_file(FileId(0), false) {
+            Ok(_) => self.had_first_file.store(true, Ordering::Relaxed),
+            Err(error)
+                if error.errno == libc::ENOENT && self.had_first_file.load(Ordering::Relaxed) =>
+            {
+                return Err(failed(DiskError::DELETION_CHECK, error.file, error.errno));
+            }
+            Err(_) => {}
+        }
         system::space_of(&self.directory).map_err(|errno| failed("statvfs", FileId(0), errno))
     }
 }

@@ -4,17 +4,14 @@ use std::fs::File;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 
 use super::files::ShardDirectory;
 use super::helper::{Job, Work};
 use crate::disk::FileId;
 use crate::system;
-use thalweg_base::{IdMap, Span, Ticks};
-
-/// The interval at which a file in use is checked for deletion, which takes a system call.
-const LINK_CHECK_INTERVAL: Span = Span::millis(10);
+use thalweg_base::IdMap;
 
 /// The share of a shard's descriptors that is left for the files which the helper has yet to close.
 const CLOSING_SHARE: usize = 8;
@@ -44,25 +41,6 @@ pub(super) struct OpenFile {
     file: ManuallyDrop<File>,
     /// `None` during recovery, which may block.
     helper: Option<Helper>,
-    /// The `Ticks` from which `is_unlinked` asks the kernel again.
-    check_at: AtomicU64,
-}
-
-impl OpenFile {
-    /// Returns true if the file was deleted or replaced. Its I/O would still succeed, but its
-    /// records would be lost when it is closed.
-    #[inline]
-    pub(super) fn is_unlinked(&self, now: Ticks) -> bool {
-        if now.0 < self.check_at.load(Ordering::Relaxed) {
-            return false;
-        }
-        let is_unlinked = system::is_unlinked(self);
-        if !is_unlinked {
-            let next = now + LINK_CHECK_INTERVAL;
-            self.check_at.store(next.0, Ordering::Relaxed);
-        }
-        is_unlinked
-    }
 }
 
 impl Deref for OpenFile {
@@ -126,12 +104,9 @@ impl OpenFiles {
 
     /// Adds an open file to the cache, and evicts the oldest if that is full.
     pub(super) fn insert(&mut self, file: FileId, open: File) -> Arc<OpenFile> {
-        // The file was just opened by its name. Some FUSE and network file systems count no links.
-        let counts_links = !system::is_unlinked(&open);
         let open = Arc::new(OpenFile {
             file: ManuallyDrop::new(open),
             helper: self.helper.clone(),
-            check_at: AtomicU64::new(if counts_links { 0 } else { u64::MAX }),
         });
         let files_max = self.directory.files_max;
         if self.open.len() >= files_max - files_max / CLOSING_SHARE {
@@ -142,6 +117,12 @@ impl OpenFiles {
         self.opened += 1;
         self.open.insert(file, (self.opened, open.clone()));
         open
+    }
+
+    /// Closes the files that were deleted, so that their next use fails. Their I/O would otherwise
+    /// succeed, although a restart would not find the records.
+    pub(super) fn forget_deleted(&mut self) {
+        self.open.retain(|_, (_, open)| !system::is_unlinked(open));
     }
 
     pub(super) fn forget(&mut self, file: FileId) {
@@ -194,28 +175,13 @@ mod tests {
     #[test]
     fn the_deletion_of_an_open_file_is_noticed_from_the_next_check_on() {
         let scratch = Scratch::new();
-        let (files, _jobs) = after_opening(&scratch, 1);
-        let open = files.get(FileId(0)).expect("it is open");
-        assert!(!open.is_unlinked(Ticks(0)));
-
+        let (mut files, _jobs) = after_opening(&scratch, 2);
         std::fs::remove_file(files.directory().path_of(FileId(0))).expect("it exists");
 
-        let due = Ticks(0) + LINK_CHECK_INTERVAL;
-        let noticed = [Ticks(0), due, due].map(|now| open.is_unlinked(now));
-        assert_eq!(noticed, [false, true, true]);
-    }
+        files.forget_deleted();
 
-    #[test]
-    fn a_file_that_reports_no_link_from_the_start_stays_usable() {
-        let scratch = Scratch::new();
-        let (mut files, _jobs) = after_opening(&scratch, 1);
-        let path = files.directory().path_of(FileId(0));
-        let file = File::open(&path).expect("it exists");
-        std::fs::remove_file(path).expect("it exists");
-
-        let open = files.insert(FileId(0), file);
-
-        assert!(!open.is_unlinked(Ticks(0)));
+        assert!(files.get(FileId(0)).is_none());
+        assert!(files.get(FileId(1)).is_some());
     }
 
     #[test]
