@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use thalweg_base::Quoted;
+use thalweg_base::WallMs;
 use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_cluster::{
     BrokerScope, Command, ConfigEdit, Edit, MIN_ISR_KEY, Metadata, Refusal, Topic,
@@ -35,6 +36,8 @@ pub struct Alterable<'a> {
     pub site: Site<'a>,
     /// The static broker config.
     pub fixed: &'a BrokerConfig,
+    /// The end of a pause of cleanup that a topic's new retention may end early.
+    pub pause_end: Option<WallMs>,
 }
 
 enum Target<'a> {
@@ -61,6 +64,7 @@ pub fn replacement<'a>(
     match altered {
         Target::Topic(topic) => Ok(Command::AlterConfig {
             id: topic.id,
+            ends_pause: context.pause_ended_by(configs.keys()),
             configs,
             minimum: context.default_min_isr(),
         }),
@@ -89,6 +93,7 @@ pub fn edits<'a>(
     match altered {
         Target::Topic(topic) => Ok(Command::EditConfig {
             id: topic.id,
+            ends_pause: context.pause_ended_by(edits.iter().map(|it| &it.name)),
             edits,
             minimum: context.default_min_isr(),
         }),
@@ -164,7 +169,7 @@ impl<'a> Alterable<'a> {
             _ => InForce::of(self.fixed, self.site.node, Some(self.known)),
         };
         let local = CleanupDefaults::parse(&cleanup_overrides(broker.topic_defaults()));
-        let brokers = self.known.brokers();
+        let brokers = self.known.brokers_deciding_cleanup().into_iter();
         let all = brokers.filter_map(|node| CleanupDefaults::of(self.known, node));
         let inherited = all
             .fold(local, CleanupDefaults::keeping_most)
@@ -173,6 +178,12 @@ impl<'a> Alterable<'a> {
             let (name, what) = (key.to_owned(), Edit::Set(inherited.to_owned()));
             edits.insert(0, ConfigEdit { name, what });
         }
+    }
+
+    /// Returns the pause that ends for a topic whose `keys` are set: they are not outdated then.
+    fn pause_ended_by<'k>(&self, mut keys: impl Iterator<Item = &'k String>) -> Option<WallMs> {
+        let sets_cleanup = keys.any(|key| key == TOPIC_POLICY || key.starts_with("retention."));
+        self.pause_end.filter(|_| sets_cleanup)
     }
 
     /// Returns the broker's default `min.insync.replicas`.

@@ -29,6 +29,8 @@ pub struct BrokerConfig {
     pub security: SecurityValues,
     /// Whether `CLUSTER_ID` is set, so that an empty disk would get the same id again.
     pub is_cluster_id_fixed: bool,
+    /// The topic keys whose defaults are not configured, and keep records until they are.
+    pub remembered_defaults: BTreeSet<String>,
 }
 
 /// The reason a config value is rejected.

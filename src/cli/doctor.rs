@@ -10,11 +10,11 @@ use clap::builder::ArgPredicate;
 use serde_json::json;
 use thalweg_client::Connector;
 use thalweg_runtime::probe;
-use thalweg_server::data_dir;
 use thalweg_server::doctor::config::{Addresses, ConfigFile};
 use thalweg_server::doctor::finding::{Finding, State};
 use thalweg_server::doctor::peers::{self, PeerOverrides};
 use thalweg_server::doctor::{address, certificates, machine, pacing, storage};
+use thalweg_server::{data_dir, settings};
 
 use super::arguments::Output;
 use super::{Failure, has_colours, paths};
@@ -22,11 +22,13 @@ use super::{Failure, has_colours, paths};
 /// Flags of `doctor`. Flags shared with `serve` mean the same.
 #[derive(Args, Clone, Debug)]
 pub struct Doctor {
-    /// The broker's current or planned data directory; separate several with commas.
+    /// The broker's current or planned data directory; separate several with commas. With --config,
+    /// by default the file's log.dirs.
     #[arg(
         long,
         value_name = "DIR",
         default_value = "./thalweg-data",
+        default_value_if("config", ArgPredicate::IsPresent, None),
         value_delimiter = ',',
         value_parser = paths::parser()
     )]
@@ -86,6 +88,11 @@ pub struct PeerFlags {
 
 /// Runs all checks and prints the findings. Returns 1 if any is a problem, otherwise 0.
 pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
+    let file = ConfigFile::read(options.cluster.config.as_deref())?;
+    let options = &mut options.clone();
+    if options.data_dir.is_empty() {
+        options.data_dir = settings::directories(&file.broker)?;
+    }
     if options.accept_clock {
         return accept_clock(options);
     }
@@ -93,8 +100,8 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
     for directory in &options.data_dir {
         findings.extend(storage::check_all(directory));
     }
+    findings.extend(storage::check_shards(&options.data_dir));
     findings.extend(options.metrics.as_deref().map(pacing::check).transpose()?);
-    let file = ConfigFile::read(options.cluster.config.as_deref())?;
     let (listeners, ports) = (listeners(options, &file)?, ports(options, &file));
     for (listen, advertise) in &listeners {
         let advertise = advertise.as_deref();

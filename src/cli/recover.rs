@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
-use thalweg_server::data_dir::{self, DataDir};
+use thalweg_server::data_dir::{self, DataDir, disks, journals};
 use thalweg_server::offline::accept_metadata::accept;
 use thalweg_server::offline::recovery::{self, RecoveryReport};
 
@@ -31,6 +31,12 @@ pub struct Recover {
     /// Instead of a recovery: let a node start whose shard 0 is older than its other shards.
     #[arg(long, conflicts_with_all = ["join", "survivor"])]
     pub accept_metadata: bool,
+    /// Instead of a recovery: declare that the directories were restored from a backup.
+    #[arg(long, conflicts_with_all = ["join", "survivor", "accept_metadata"])]
+    pub restored: bool,
+    /// Instead of a recovery: create the shards of a replaced disk again, without their records.
+    #[arg(long, conflicts_with_all = ["join", "survivor", "accept_metadata", "restored"])]
+    pub replaced_disk: bool,
     /// Perform the recovery. Data that existed only on other nodes is permanently lost.
     #[arg(long)]
     pub execute: bool,
@@ -45,12 +51,65 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     if options.accept_metadata {
         return accept_metadata(options, &mut dir);
     }
+    if options.restored {
+        return declare_restore(options, &mut dir);
+    }
+    if options.replaced_disk {
+        return replace_disk(options, &mut dir);
+    }
     let (survivors, join) = (&options.survivor, options.join.as_deref());
     let report = recovery::recover(&mut dir, survivors, join, options.execute)?;
     match options.output {
         Output::Text if join.is_some() => print_line(to_join_text(&report, options))?,
         Output::Text => print_line(to_text(&report, options))?,
         Output::Json => print_line(to_json(&report, options.execute))?,
+    }
+    Ok(0)
+}
+
+/// With `--execute`, makes the coordinators replace each producer id of the backup once.
+fn declare_restore(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
+    let next_id = journals::open_metadata(dir)?.metadata().next_producer_id();
+    if options.execute {
+        let mut manifest = dir.manifest.clone();
+        manifest.restored_below = Some(next_id);
+        dir.rewrite(manifest)?;
+    }
+    let text = "The next producer of each transactional id gets a new producer id, which fences \
+                the earlier ones. In a cluster, run this on every node before any starts.";
+    print_outcome(
+        options,
+        text,
+        json!({ "replaces_producer_ids_below": next_id }),
+    )
+}
+
+/// Names the missing shards and, with `--execute`, creates them again.
+fn replace_disk(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
+    let shards = disks::replace_missing(dir, options.execute)?;
+    let text = if shards.is_empty() {
+        "No shard is missing.".to_owned()
+    } else {
+        format!(
+            "The shards {shards:?} start empty, and copy their replicas from the other nodes. \
+             Records without another replica are lost, and the old disk cannot be put back."
+        )
+    };
+    print_outcome(options, &text, json!({ "shards": shards }))
+}
+
+fn print_outcome(
+    options: &Recover,
+    text: &str,
+    mut json: serde_json::Value,
+) -> Result<u8, Failure> {
+    json["executed"] = options.execute.into();
+    match options.output {
+        Output::Text if options.execute => print_line(text)?,
+        Output::Text => print_line(format!(
+            "{text}\nNothing was changed: add --execute to proceed."
+        ))?,
+        Output::Json => print_line(json)?,
     }
     Ok(0)
 }
@@ -241,6 +300,8 @@ mod tests {
             survivor: Vec::new(),
             join: None,
             accept_metadata: false,
+            restored: false,
+            replaced_disk: false,
             execute: true,
             output: Output::Text,
         };

@@ -31,7 +31,6 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     Stopper::exit_on_signals();
     let (loggers, _flush) = (crate::logs::start(options.log_format), logs::FlushOnDrop);
     startup::run(options, VERSION, loggers, &|startup| {
-        summary::print(startup, options.output);
         report_startup(startup, options, started);
     })
 }
@@ -73,8 +72,8 @@ fn local_address(listener: &Listener) -> String {
 /// How long startup waits for other nodes before it reports which are missing.
 const PEER_WAIT_NOTICE: Duration = Duration::from_secs(3);
 
-/// Prints the startup time, including recovery, once every shard serves clients. A node of a
-/// cluster that takes long is queried for the nodes that it still awaits.
+/// Prints the summary once every shard listens, and the startup time once all serve clients. A node
+/// of a cluster that takes long is queried for the nodes that it still awaits.
 fn report_startup(startup: &Startup<'_>, options: &Serve, started: Instant) {
     let (stats, is_clustered) = (startup.stats.clone(), startup.cluster.is_some());
     let (address, next) = (plaintext_address(startup), next_command(startup));
@@ -83,7 +82,10 @@ fn report_startup(startup: &Startup<'_>, options: &Serve, started: Instant) {
         Output::Text => print_line(text),
         Output::Json => print_line(&json.to_string()),
     };
+    let summary = summary::format(startup, output);
     std::thread::spawn(move || {
+        stats.await_listening();
+        print_line(&summary);
         if is_clustered && !stats.await_serving(PEER_WAIT_NOTICE) {
             let missing = address.and_then(|it| Connector::plaintext().awaited(&it));
             let missing = missing.unwrap_or_default();

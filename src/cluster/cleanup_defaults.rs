@@ -2,14 +2,17 @@
 //!
 //! Followers delete what their leader has deleted, and the balancer makes any broker a leader. So
 //! one broker that was started without the cluster's configuration would delete the records of all
-//! replicas. Each broker therefore registers its static defaults, and all use what keeps the most.
+//! replicas. Each broker therefore registers its static defaults, and all delete only what every
+//! running broker would delete.
+
+use std::collections::BTreeSet;
 
 use super::command::BrokerScope;
-use super::decide::Refusal;
-use super::members::Registration;
+use super::members::{NodeState, Registration};
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use thalweg_base::NodeId;
-use thalweg_log::{CleanupPolicy, ConfigKey, Overrides, TopicConfig};
+use thalweg_log::{CleanupPolicy, ConfigKey, JointLimit, Overrides, TopicConfig};
 
 const KEYS: [&str; 5] = [
     "cleanup.policy",
@@ -29,6 +32,14 @@ pub struct CleanupDefaults {
     delete_retention_ms: i64,
 }
 
+/// A broker's static defaults for cleanup, as it registers them.
+#[derive(Clone, Debug)]
+pub struct StaticDefaults {
+    pub values: Overrides,
+    /// See `Registration::remembered_defaults`.
+    pub remembered: Option<BTreeSet<String>>,
+}
+
 /// Returns those of a broker's topic defaults that concern cleanup.
 pub fn cleanup_overrides(mut defaults: Overrides) -> Overrides {
     defaults.retain(|key, _| KEYS.contains(&key.as_str()));
@@ -46,14 +57,37 @@ pub fn keeping_more(defaults: Overrides) -> Overrides {
     defaults
 }
 
-/// Adds to a broker's `given` defaults those of its `former` ones that it omits and that keep more.
-pub fn add_omitted(given: &mut Overrides, former: Overrides) {
-    for (name, mut value) in keeping_more(former) {
-        if name == "cleanup.policy" {
-            // The node accepts records without keys, which compaction would delete.
-            value.clear();
+/// Returns those of the `other` defaults that `given` omits, and that keep more.
+pub fn omitted(given: &Overrides, other: Overrides) -> Overrides {
+    let mut omitted = keeping_more(other);
+    omitted.retain(|name, _| !given.contains_key(name));
+    if let Some(policy) = omitted.get_mut("cleanup.policy") {
+        // The node has accepted records without keys, which compaction would delete.
+        policy.clear();
+    }
+    omitted
+}
+
+impl StaticDefaults {
+    pub fn of(registration: &Registration) -> Option<Self> {
+        Some(Self {
+            values: registration.cleanup_defaults.clone()?,
+            remembered: registration.remembered_defaults.clone(),
+        })
+    }
+
+    /// Adds the values of the broker's `former` registration that stay in force without their keys.
+    pub fn inherit(&mut self, former: &Self) {
+        for (name, value) in omitted(&self.values, former.values.clone()) {
+            if former
+                .remembered
+                .as_ref()
+                .is_none_or(|it| it.contains(&name))
+            {
+                self.remembered.get_or_insert_default().insert(name.clone());
+                self.values.insert(name, value);
+            }
         }
-        given.entry(name).or_insert(value);
     }
 }
 
@@ -78,12 +112,6 @@ impl CleanupDefaults {
             min_compaction_lag_ms: config.min_compaction_lag_ms,
             delete_retention_ms: config.delete_retention_ms,
         })
-    }
-
-    /// Returns the defaults of the brokers other than `local`, also of those that are fenced.
-    pub fn of_others(metadata: &Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
-        let others = metadata.brokers().filter(|node| *node != local);
-        Vec::from_iter(others.filter_map(|node| Some((node, Self::of(metadata, node)?))))
     }
 
     /// Returns the registered defaults of a node, with the dynamic configs that apply to it.
@@ -125,6 +153,17 @@ impl CleanupDefaults {
         }
     }
 
+    /// Returns limits at which all brokers delete, some by age and the others by size. The maximum
+    /// of each key misses that case. With three different times, a further such pair may exist.
+    pub fn joint_limit(all: &[Self]) -> Option<JointLimit> {
+        let time_of = |it: &Self| it.retention_ms.unwrap_or(i64::MAX);
+        let longest = all.iter().map(time_of).max()?;
+        let ms = all.iter().map(time_of).filter(|ms| *ms < longest).max()?;
+        let mut by_size = all.iter().filter(|it| time_of(it) == longest);
+        let bytes = by_size.try_fold(0, |max, it| Some(it.retention_bytes?.max(max)))?;
+        Some(JointLimit { ms, bytes })
+    }
+
     /// Returns whether the policy includes `compact`.
     pub fn compacts(self) -> bool {
         self.policy.compact
@@ -151,44 +190,42 @@ impl CleanupDefaults {
 }
 
 impl Metadata {
-    /// Adds to a registration the node's former defaults that it omits and that keep more. A node
-    /// does that itself at its start, unless its disk is new.
+    /// Adds to a registration the node's remembered defaults, which a new disk does not have.
     pub(super) fn with_omitted_defaults(&self, node: NodeId, facts: &Registration) -> Registration {
-        let mut facts = facts.clone();
-        let former = self.member(node).and_then(|it| it.cleanup_defaults.clone());
-        if let Some((given, former)) = facts.cleanup_defaults.as_mut().zip(former) {
-            add_omitted(given, former);
+        let mut defaults = StaticDefaults::of(facts);
+        let former = self.member(node).and_then(|it| StaticDefaults::of(it));
+        if let Some((defaults, former)) = defaults.as_mut().zip(former) {
+            defaults.inherit(&former);
         }
-        facts
+        let others = self.members.facts.iter().filter(|(id, _)| **id != node);
+        let mut all = others.map(|(_, other)| &**other).chain([facts]);
+        let is_upgraded = all.all(|it| it.supports(MetadataVersion::FaultModel));
+        Registration {
+            cleanup_defaults: defaults.as_ref().map(|it| it.values.clone()),
+            remembered_defaults: defaults
+                .and_then(|it| it.remembered)
+                .filter(|_| is_upgraded),
+            ..facts.clone()
+        }
     }
 
-    /// Checks that the other brokers would delete nothing more if `node` were no broker.
-    pub(super) fn check_others_keep_as_much(&self, node: NodeId) -> Result<(), Refusal> {
-        let mut others = CleanupDefaults::of_others(self, node);
-        others.retain(|(other, _)| !self.roster().removing.contains(other));
-        let others = others.into_iter().map(|(_, defaults)| defaults);
-        let of_node = CleanupDefaults::of(self, node).filter(|_| self.is_broker(node));
-        let both = of_node.zip(others.reduce(CleanupDefaults::keeping_most));
-        if !both.is_some_and(|(of_node, others)| of_node.keeps_more_than(others)) {
-            return Ok(());
-        }
-        let keys = KEYS.into_iter().filter_map(ConfigKey::find);
-        let why = format!(
-            "node {} keeps more by default than the other brokers, which would delete records \
-             without it: first give all brokers the same {}",
-            node.0,
-            Vec::from_iter(keys.map(|key| key.broker_name)).join(", ")
-        );
-        Err(Refusal::NotPossible { why: why.into() })
+    /// Returns the brokers whose defaults count. A fenced one counts only if it may have remembered
+    /// defaults, or while most are fenced: the first one to return must not decide alone.
+    pub fn brokers_deciding_cleanup(&self) -> Vec<NodeId> {
+        let members = Vec::from_iter(self.brokers().filter_map(|it| Some((it, self.member(it)?))));
+        let fenced = members.iter().filter(|(_, it)| it.state == NodeState::Gone);
+        let is_outage = fenced.count() * 2 > members.len();
+        let counted = members.into_iter().filter(|(_, it)| {
+            let may_remember = it.remembered_defaults != Some(BTreeSet::new());
+            it.state != NodeState::Gone || may_remember || is_outage
+        });
+        counted.map(|(node, _)| node).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
-    use crate::roles::Role;
-    use crate::roster::RosterCommand;
     use crate::test_world::World;
 
     fn defaults(values: [&str; 3]) -> CleanupDefaults {
@@ -202,19 +239,47 @@ mod tests {
     }
 
     #[test]
-    fn the_last_broker_with_a_longer_retention_stays_one_while_another_is_being_removed() {
-        let mut world = World::new(3, 1);
-        for (node, retention) in [(NodeId(1), "5"), (NodeId(2), "-1"), (NodeId(3), "-1")] {
-            let defaults = Overrides::from([("retention.ms".to_owned(), retention.to_owned())]);
-            world.fence(&[node]);
-            world.start_with(node, |it| it.cleanup_defaults = Some(defaults));
+    fn a_fenced_broker_counts_only_in_an_outage_or_with_a_default_from_before_the_upgrade() {
+        let restart = |world: &mut World, node, version: MetadataVersion, keeps_all: bool| {
+            let value = keeps_all.then(|| ("retention.ms".to_owned(), "-1".to_owned()));
+            world.fence(&[NodeId(node)]);
+            world.start_with(NodeId(node), |it| {
+                it.level = version.level();
+                it.cleanup_defaults = Some(Overrides::from_iter(value));
+                it.remembered_defaults = Some(BTreeSet::new());
+            });
+        };
+        for (former, expected) in [
+            (MetadataVersion::Mirror, 3),
+            (MetadataVersion::FaultModel, 2),
+        ] {
+            let mut world = World::new(3, 1);
+            restart(&mut world, 3, former, true);
+            for node in [3, 3, 2, 1] {
+                restart(&mut world, node, MetadataVersion::FaultModel, false);
+            }
+
+            world.fence(&[NodeId(3)]);
+            assert_eq!(world.metadata.brokers_deciding_cleanup().len(), expected);
+            world.fence(&[NodeId(2)]);
+            assert_eq!(world.metadata.brokers_deciding_cleanup().len(), 3);
         }
+    }
 
-        world.apply(&Command::Roster(NodeId(2), RosterCommand::Unregister));
+    #[test]
+    fn limits_by_time_and_by_size_make_a_joint_one() {
+        for (one, other, expected) in [
+            (["-1", "9"], ["7", "-1"], Some((7, 9))),
+            (["50", "9"], ["7", "20"], Some((7, 9))),
+            (["-1", "9"], ["-1", "-1"], None),
+            (["5", "9"], ["7", "9"], None),
+        ] {
+            let all = [one, other, one].map(|[bytes, ms]| defaults(["delete", bytes, ms]));
 
-        assert!(world.metadata.check_removal(NodeId(3)).is_err());
-        assert!(world.set_role(3, Role::Controller).is_err());
-        assert!(world.metadata.check_removal(NodeId(2)).is_ok());
+            let limit = CleanupDefaults::joint_limit(&all);
+
+            assert_eq!(limit.map(|it| (it.bytes, it.ms)), expected);
+        }
     }
 
     #[test]

@@ -64,6 +64,9 @@ pub enum Command {
     /// which applies if the topic's override is removed.
     AlterConfig {
         id: Uuid,
+        /// See `TopicConfig::ended_pause`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ends_pause: Option<WallMs>,
         configs: Overrides,
         #[serde(default)]
         minimum: Option<u16>,
@@ -71,6 +74,9 @@ pub enum Command {
     /// Alters a topic's configs incrementally.
     EditConfig {
         id: Uuid,
+        /// See `TopicConfig::ended_pause`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ends_pause: Option<WallMs>,
         edits: Vec<ConfigEdit>,
         #[serde(default)]
         minimum: Option<u16>,

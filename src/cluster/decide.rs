@@ -17,7 +17,7 @@ use thalweg_access::{AccessCommand, AccessRefusal};
 use thalweg_base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
 };
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::{JournalError, StreamId};
 use thalweg_log::{ConfigError, LeaderEpoch, Overrides, TopicConfig};
 
@@ -121,15 +121,21 @@ impl Metadata {
             } => self.create_partitions(*id, *total, placement),
             Command::AlterConfig {
                 id,
+                ends_pause,
                 configs,
                 minimum,
             } => {
                 let configs = self.require_topic(*id)?.replaced_overrides(configs)?;
-                self.alter_config(*id, &configs, *minimum)
+                self.alter_config(*id, &configs, *minimum, *ends_pause)
             }
-            Command::EditConfig { id, edits, minimum } => {
+            Command::EditConfig {
+                id,
+                ends_pause,
+                edits,
+                minimum,
+            } => {
                 let configs = self.require_topic(*id)?.edited_overrides(edits)?;
-                self.alter_config(*id, &configs, *minimum)
+                self.alter_config(*id, &configs, *minimum, *ends_pause)
             }
             Command::AlterBrokerConfig { scope, configs } => {
                 self.alter_broker(*scope, configs.clone())
@@ -343,14 +349,17 @@ impl Metadata {
         id: Uuid,
         configs: &Overrides,
         default_minimum: Option<u16>,
+        ends_pause: Option<WallMs>,
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.require_topic(id)?);
         let configs = with_internal_policy(&topic.name, configs);
         let configs = &self.with_mirror_state(&topic.name, Some(&topic), configs)?;
-        if topic.overrides == *configs {
+        let ended_pause = ends_pause.or(topic.config.ended_pause);
+        if topic.overrides == *configs && topic.config.ended_pause == ended_pause {
             return Err(Refusal::Unchanged);
         }
-        let config = TopicConfig::from_overrides(configs)?;
+        let mut config = TopicConfig::from_overrides(configs)?;
+        config.ended_pause = ended_pause;
         let configured = configs.get(MIN_ISR_KEY);
         let minimum = configured.and_then(|configured| configured.trim().parse().ok());
         let minimum = minimum.or(default_minimum);

@@ -103,6 +103,8 @@ pub(super) struct TopicRecord {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     configs: Overrides,
     runs: Vec<Run>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ended_pause: Option<WallMs>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -293,6 +295,7 @@ pub(super) fn topic_record(topic: &Topic) -> TopicRecord {
         id: topic.id.to_string(),
         configs: topic.overrides.clone(),
         runs: topic.runs.clone(),
+        ended_pause: topic.config.ended_pause,
     }
 }
 
@@ -315,7 +318,8 @@ pub(super) fn topic_of(record: TopicRecord) -> Result<Topic, Unreadable> {
             .ok_or("too many partitions")?;
     }
     // Never replace an unknown config with a default, which might delete records.
-    let config = TopicConfig::from_overrides(&record.configs).map_err(|_| NEWER)?;
+    let mut config = TopicConfig::from_overrides(&record.configs).map_err(|_| NEWER)?;
+    config.ended_pause = record.ended_pause;
     Ok(Topic {
         name: record.name.into(),
         id: id_of(&record.id)?,

@@ -117,6 +117,11 @@ impl Metadata {
         (self.highest_epoch, self.next_stream())
     }
 
+    /// Returns a producer id above all that have been allocated.
+    pub fn next_producer_id(&self) -> i64 {
+        self.next_producer_id
+    }
+
     /// Returns true if a whole epoch lies between `position` and the current epoch.
     pub fn has_epoch_since(&self, position: HistoryPosition) -> bool {
         let version = position.0.unsigned_abs() >> ID_BITS;

@@ -64,6 +64,10 @@ pub struct Registration {
     /// only once no node runs an earlier release, whose copy of the metadata would lack them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_defaults: Option<Overrides>,
+    /// The keys of `cleanup_defaults` that stay in force although they are not configured. It is
+    /// `None` before `MetadataVersion::FaultModel`, when every omitted key does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remembered_defaults: Option<std::collections::BTreeSet<String>>,
     /// The node has found that the metadata lacks changes, so no node cleans up before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_resumes_at: Option<WallMs>,

@@ -186,6 +186,7 @@ mod tests {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         })
     }

@@ -65,6 +65,7 @@ impl World {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         };
         change(&mut facts);

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use super::compaction::{MapCapacity, Round, Task};
+use super::compaction_holds::{self, CompactionHold, OPEN_TRANSACTION_MS_MAX};
 use super::config::TopicConfig;
 use super::former_replicas::NO_REPLICA;
 use super::future::CopyState;
@@ -121,6 +122,8 @@ impl Partitions {
                 known.aborted.shrink_to_fit();
             }
         }
+        let hold = (stream, CompactionHold::LargeBatch);
+        compaction_holds::note(&mut self.compaction_holds, hold, round.too_large.is_some());
         journal.save_state(stream, self);
     }
 
@@ -155,6 +158,13 @@ impl Partitions {
             {
                 waiting.push(*stream);
             }
+            let stable = partition.last_stable_offset();
+            let is_open =
+                stable < partition.high_watermark && age_ms(stable) > OPEN_TRANSACTION_MS_MAX;
+            let is_damaged = self.has_repairable_damage(*stream);
+            let holds = &mut self.compaction_holds;
+            compaction_holds::note(holds, (*stream, CompactionHold::OpenTransaction), is_open);
+            compaction_holds::note(holds, (*stream, CompactionHold::Damage), is_damaged);
         }
         let is_last = scanned < SCANNED_MAX;
         self.compacted_cursor = StreamId(if is_last { 0 } else { last.0 + 1 });
@@ -169,10 +179,11 @@ impl Partitions {
         (due, waits)
     }
 
-    /// Returns the partition unless it is a former replica, which gets no changes of its topic's
-    /// config and may be the last copy.
-    fn find_to_compact(&self, stream: StreamId) -> Option<&Partition> {
-        self.find(stream).filter(|it| it.set() != Some(NO_REPLICA))
+    /// Returns the partition unless its cleanup is paused, or it is a former replica, which gets no
+    /// changes of its topic's config and may be the last copy.
+    pub(super) fn find_to_compact(&self, stream: StreamId) -> Option<&Partition> {
+        let partition = self.find(stream).filter(|it| it.set() != Some(NO_REPLICA));
+        partition.filter(|it| !it.config.is_paused(self.pause_end))
     }
 
     /// Returns whether the partition has cleanable records and exceeds its dirty ratio or maximum

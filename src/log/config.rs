@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::config_table::{ConfigKey, RECORD_BYTES_MAX, is_true, items};
 use thalweg_base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
-use thalweg_base::{Quoted, Span};
+use thalweg_base::{Quoted, Span, WallMs};
 use thalweg_wire::batch::{Codec, TimestampType};
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
@@ -21,6 +21,13 @@ pub struct CleanupPolicy {
     pub compact: bool,
 }
 
+/// A `retention.ms` and a `retention.bytes` that delete only the records which exceed both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JointLimit {
+    pub ms: i64,
+    pub bytes: u64,
+}
+
 /// A topic's effective configuration, limited to the keys that this broker acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
@@ -30,6 +37,11 @@ pub struct TopicConfig {
     pub retention_ms: Option<i64>,
     /// `retention.bytes` per partition, or `None` for no limit.
     pub retention_bytes: Option<u64>,
+    /// A further limit from brokers' different defaults, if the topic sets neither key.
+    pub joint_limit: Option<JointLimit>,
+    /// The end of a pause of cleanup that does not hold for the topic, because its retention was
+    /// set during that pause.
+    pub ended_pause: Option<WallMs>,
     pub flush_messages: i64,
     /// `flush.ms`, or `i64::MAX` if not set.
     pub flush_ms: i64,
@@ -92,6 +104,8 @@ impl Default for TopicConfig {
             max_message_bytes: 1_048_588,
             retention_ms: Some(604_800_000),
             retention_bytes: None,
+            joint_limit: None,
+            ended_pause: None,
             flush_messages: 1,
             flush_ms: i64::MAX,
             timestamp_type: TimestampType::CreateTime,
@@ -133,6 +147,11 @@ impl TopicConfig {
         Ok(config)
     }
 
+    /// Returns whether a pause of retention and compaction until `pause_end` holds for the topic.
+    pub fn is_paused(&self, pause_end: Option<WallMs>) -> bool {
+        self.ended_pause < pause_end
+    }
+
     /// Returns the largest batch size that the topic accepts.
     pub fn batch_bytes_max(&self) -> u64 {
         u64::from(self.max_message_bytes).min(BATCH_BYTES_MAX.0)
@@ -158,6 +177,9 @@ impl TopicConfig {
             value: value.to_string(),
         };
         let number = key.expected().check(value).ok_or_else(invalid)?;
+        if key.name.starts_with("retention.") {
+            self.joint_limit = None;
+        }
         match key.name {
             "cleanup.policy" => {
                 let has = |policy| items(value).any(|item| item == policy);

@@ -1,7 +1,5 @@
 //! Read-only queries of a partition's producer state and epochs.
 
-use std::collections::BTreeSet;
-
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
@@ -34,15 +32,6 @@ impl Partitions {
         let mut producers = self.find(stream)?.producers.iter();
         let known = producers.find(|known| known.id == producer)?;
         Some(LeaderEpoch(known.coordinator_epoch))
-    }
-
-    /// Returns the producer ids and epochs of the open transactions in all partitions.
-    pub fn open_producer_epochs(&self) -> BTreeSet<(i64, i16)> {
-        let open = self.slots.iter().flatten().flat_map(|partition| {
-            let open = partition.transactions.iter().flat_map(|it| &it.open);
-            open.filter_map(|it| Some((it.producer, partition.producers.epoch_of(it.producer)?)))
-        });
-        open.collect()
     }
 
     /// Returns the partition's producers, ordered by id.

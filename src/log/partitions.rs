@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::aborted_count::AbortedCount;
 use super::admit::RecordCheck;
 use super::cleanable::Compacted;
+use super::compaction_holds::CompactionHolds;
 use super::config::TopicConfig;
 use super::damage::Damage;
 use super::decompression::Decompression;
@@ -25,7 +26,7 @@ use super::settled::Settled;
 use super::streams::StreamMap;
 use super::waiters::Waiters;
 use super::watches::Watches;
-use thalweg_base::{ByteCount, ChunkedVec, Now, Span, Ticks};
+use thalweg_base::{ByteCount, ChunkedVec, Now, Span, Ticks, WallMs};
 use thalweg_journal::{Journal, JournalError, StreamId};
 use thalweg_wire::batch::CheckedBatch;
 
@@ -151,6 +152,9 @@ pub struct Partitions {
     pub(super) compacted: BTreeMap<StreamId, Compacted>,
     /// The compacted partition at which the next scan starts.
     pub(super) compacted_cursor: StreamId,
+    pub(super) compaction_holds: CompactionHolds,
+    /// The end of the current pause of retention and compaction: see `TopicConfig::is_paused`.
+    pub pause_end: Option<WallMs>,
     /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
     pub(super) decompression: Decompression,
@@ -193,6 +197,8 @@ impl Partitions {
             saved_high_watermarks: BTreeMap::new(),
             compacted: BTreeMap::new(),
             compacted_cursor: StreamId(0),
+            compaction_holds: CompactionHolds::new(),
+            pause_end: None,
             truncated: 0,
             decompression: Decompression::default(),
         }

@@ -78,6 +78,7 @@ impl Partitions {
             let slot = self.slot(selected.stream).ok();
             if let Some(partition) = slot.and_then(|slot| self.slots[slot].as_mut())
                 && partition.epoch == selected.epoch
+                && !partition.config.is_paused(self.pause_end)
                 && !self.damage.refuses_writes(partition, &self.led)
             {
                 match retain_one(partition, journal, &selected) {
@@ -219,8 +220,13 @@ fn retain_one(
         {
             break;
         }
-        let is_old = end <= settled && is_too_old(partition, extent, now);
-        if !is_old && !exceeds_size(partition, journal, sealed, added) {
+        let config = &partition.config;
+        let is_old = |ms| end <= settled && is_too_old(extent, now, ms);
+        let mut is_large = |bytes| sealed && exceeds_size(partition.stream, journal, added, bytes);
+        let is_due = config.retention_ms.is_some_and(is_old)
+            || config.retention_bytes.is_some_and(&mut is_large)
+            || (config.joint_limit).is_some_and(|it| is_old(it.ms) && is_large(it.bytes));
+        if !is_due {
             break;
         }
         journal.trim(partition.stream, extent.end)?;
@@ -260,26 +266,21 @@ fn trim_open(
 
 /// Returns whether the whole extent is older than `retention.ms`. As with Kafka's segments, this
 /// also applies to the newest one.
-fn is_too_old(partition: &Partition, extent: Extent, now: WallMs) -> bool {
-    let allowed = partition.config.retention_ms;
+fn is_too_old(extent: Extent, now: WallMs, allowed: i64) -> bool {
     let age = now.0.saturating_sub(extent.time_max);
     // Compaction may have emptied the extent. Its size alone may be an estimate.
     let is_empty = extent.bytes.0 == 0 && extent.time_max < 0;
-    let is_older = |allowed| is_empty || extent.time_max >= 0 && age > allowed;
-    allowed.is_some_and(is_older)
+    is_empty || extent.time_max >= 0 && age > allowed
 }
 
-/// Returns whether the oldest extent is sealed and at least `retention.bytes` remain without it.
+/// Returns whether at least `retention.bytes` remain without the oldest extent.
 /// The bytes `added` since the selection do not count. Nor do estimated sizes, which the journal
 /// recounts for the next check.
-fn exceeds_size(partition: &Partition, journal: &mut Journal, sealed: bool, added: u64) -> bool {
-    let Some(allowed) = partition.config.retention_bytes.filter(|_| sealed) else {
-        return false;
-    };
-    if journal.stream_bytes(partition.stream).0 > allowed {
-        journal.recount(partition.stream);
+fn exceeds_size(stream: StreamId, journal: &mut Journal, added: u64, allowed: u64) -> bool {
+    if journal.stream_bytes(stream).0 > allowed {
+        journal.recount(stream);
     }
-    let remaining = journal.bytes_after_oldest_extent(partition.stream).0;
+    let remaining = journal.bytes_after_oldest_extent(stream).0;
     remaining.saturating_sub(added) >= allowed
 }
 

@@ -172,6 +172,7 @@ impl Cluster {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         });
         let damaged = Vec::new();

@@ -141,9 +141,14 @@ fn open_data_dir(
     let batch_max = settings.broker.number("message.max.bytes");
     let batch_max = ByteCount(batch_max.map_or(0, i64::unsigned_abs));
     let mut data_dir = DataDir::open_for(&settings.directories, new, batch_max, peers.is_some())?;
-    journal_files::check(&data_dir)?;
+    settings.notes.extend(journal_files::check(&data_dir)?);
     peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
-    omitted_defaults::restore(&data_dir.path, &mut settings.broker, &mut settings.notes)?;
+    let notes = omitted_defaults::restore(
+        &data_dir.path,
+        &mut settings.broker,
+        &settings.bitnami_defaults,
+    )?;
+    settings.notes.extend(notes);
     Ok(data_dir)
 }
 
@@ -282,8 +287,7 @@ impl Startup<'_> {
             config.security = security.clone();
             config.apply(broker.clone());
             config.defaults.accepted_history = manifest.accepted_history.get(&shard.id.0).copied();
-            let directory = self.data_dir.path.join(&shard.directory);
-            config.defaults.is_copy = data_dir::copies::is_copy(&directory);
+            config.defaults.restored_below = manifest.restored_below.unwrap_or(0);
             memory.limit_shard(&mut config);
             config
         });

@@ -139,9 +139,11 @@ impl Shard {
 /// Creates the coordinators, without any partition. `random` generates member ids.
 fn open_coordinators(config: &ShardConfig, random: Random) -> Coordinators {
     let memory = &config.defaults.memory;
+    let mut transactions = TransactionCoordinator::new(config.transactions, memory.transactions);
+    transactions.note_restore(config.defaults.restored_below);
     Coordinators {
         groups: GroupCoordinator::new(config.groups, memory.groups, random),
-        transactions: TransactionCoordinator::new(config.transactions, memory.transactions),
+        transactions,
         shares: ShareCoordinator::new(config.shares, memory.share_groups),
     }
 }

@@ -62,12 +62,8 @@ impl Shard {
                 self.schedule_disconnects(node);
             }
         }
-        let has_new_defaults = membership.node.as_ref().is_some_and(|(node, after)| {
-            let before = self.metadata.image().and_then(|it| it.member(*node));
-            before.is_none_or(|it| it.cleanup_defaults != after.cleanup_defaults)
-        });
         self.metadata.copy_change(change);
-        if has_new_defaults {
+        if membership.node.is_some() {
             self.update_topic_defaults();
         }
         if let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) {

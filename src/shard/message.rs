@@ -77,8 +77,8 @@ pub enum Message {
     MetadataTailLost,
     /// The metadata may lack changes of configs, so retention and compaction wait until `end`.
     PauseCleanup { end: WallMs },
-    /// The producer ids and epochs of the transactions that the sender found open at its start.
-    OpenTransactions { epochs: Vec<(i64, i16)> },
+    /// What now holds back the compaction of the sender's partitions.
+    CompactionHolds(std::collections::BTreeSet<thalweg_log::CompactionHold>),
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
     /// Notifies shard 0 that the sender has opened its partitions, with their latest leader epoch.

@@ -44,10 +44,10 @@ impl Shard {
         match message {
             Message::Join => self.join_requested(from),
             Message::MetadataTailLost => self.metadata.history.is_tail_lost = true,
-            Message::PauseCleanup { end } => self.pause_cleanup_until(end),
-            Message::OpenTransactions { epochs } => {
-                (self.coordinators.transactions).note_open_transactions(epochs)
+            Message::CompactionHolds(holds) => {
+                self.metadata.compaction_holds.insert(from, holds);
             }
+            Message::PauseCleanup { end } => self.pause_cleanup_until(end),
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),

@@ -266,6 +266,7 @@ impl Shard {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
             self.lifecycle.has_started = true;
+            self.metadata.confirmed_at = self.turn.now.ticks;
             self.accept_damage();
             self.broadcast_cleanup_pause();
             self.store_history_position();
@@ -334,7 +335,6 @@ impl Shard {
         self.note_leftovers(&former);
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();
-        self.broadcast_open_transactions();
         Ok(())
     }
 

@@ -62,6 +62,7 @@ impl Shard {
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
         self.clean_up(time);
+        self.announce_compaction_holds();
         self.replicas.journal.survey();
         self.coordinators.groups.tick(time.at, &mut self.turn);
         self.coordinators.transactions.tick(time.at, &mut self.turn);
@@ -70,17 +71,13 @@ impl Shard {
     /// Selects the next partitions for retention, and those that need compaction. A
     /// standalone node needs no confirmation.
     fn clean_up(&mut self, time: RetentionTime) {
-        let is_paused = self.is_cleanup_paused();
+        self.replicas.partitions.pause_end = self.cleanup_pause_end();
         let replicas = &mut self.replicas;
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(replicas.partitions.count(), round);
         let skips_confirmation = is_planted("cleanup trusts the session timeout")
             && !replicas.may_be_deposed(time.ticks);
         let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
-        if is_paused {
-            replicas.compactor.suspend();
-            return partitions.expire_producers(time.ticks, count);
-        }
         if self.cluster.is_none() || skips_confirmation {
             log_interruption(partitions.retain(journal, time, count));
         } else {
@@ -109,9 +106,11 @@ impl Shard {
     pub(super) fn on_metadata_confirmed(&mut self, version: u64, at: Ticks) {
         let is_behind = self.metadata.image().map_or(0, Metadata::version) < version;
         let is_closed = self.lifecycle.stopping.is_some() || self.replicas.has_failed();
-        if is_behind || is_closed || self.is_cleanup_paused() {
+        if is_behind || is_closed {
             return;
         }
+        self.metadata.confirmed_at = at.max(self.metadata.confirmed_at);
+        self.replicas.partitions.pause_end = self.cleanup_pause_end();
         let replicas = &mut self.replicas;
         log_interruption((replicas.partitions).retain_selected(&mut replicas.journal, at));
         replicas.compactor.confirm(at);

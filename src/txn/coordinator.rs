@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::config::TxnConfig;
 use super::dispatch::{
-    initial_transition, next_transition, success_response, transition_after_load,
-    transition_after_loss,
+    initial_transition, next_transition, success_response, transition_after_loss,
 };
 use super::error::TxnError;
 use super::invariants::assert_transition;
@@ -102,8 +101,6 @@ pub(super) struct Entry {
     warned: Option<WallMs>,
     /// The producer id that was loaded from the log.
     pub loaded_id: Option<i64>,
-    /// Whether a new producer has started since the entry was loaded.
-    has_new_producer: bool,
 }
 
 /// One partition of `__transaction_state`.
@@ -122,8 +119,8 @@ pub struct Transactions {
     config: TxnConfig,
     pub(super) entries: BTreeMap<Id, Entry>,
     pub(super) partitions: BTreeMap<u32, StatePartition>,
-    /// The producer ids and epochs of the transactions that were open when the node started.
-    pub(super) open_at_start: BTreeSet<(i64, i16)>,
+    /// Lower producer ids are from a backup that the operator has declared as restored.
+    pub restored_below: i64,
     timers: BTreeSet<(Ticks, Id)>,
     writes: BTreeMap<WriteId, PendingWrite>,
     /// Estimated memory used by all transactional ids.
@@ -165,7 +162,7 @@ impl Transactions {
             config,
             entries: BTreeMap::new(),
             partitions: BTreeMap::new(),
-            open_at_start: BTreeSet::new(),
+            restored_below: 0,
             timers: BTreeSet::new(),
             writes: BTreeMap::new(),
             usage: 0,
@@ -246,8 +243,7 @@ impl Transactions {
         let transition = match &entry.transaction {
             _ if entry.is_writing() => Ok(Transition::Wait),
             Some(txn) if needs_new_id => transition_after_loss(txn, &request, now.wall),
-            Some(txn) if entry.has_new_producer => next_transition(txn, &request, now.wall),
-            Some(txn) => transition_after_load(txn, &request, now.wall),
+            Some(txn) => next_transition(txn, &request, now.wall),
             None => initial_transition(&request, now.wall),
         };
         match transition {
@@ -354,7 +350,6 @@ impl Transactions {
         match result {
             Ok(()) => {
                 self.usage -= entry.bytes(&id);
-                entry.has_new_producer |= next.as_ref().is_some_and(Transaction::has_new_producer);
                 entry.transaction = next;
                 self.usage += entry.bytes(&id);
                 self.drive(&id, now, out);

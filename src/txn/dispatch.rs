@@ -1,13 +1,9 @@
 //! Dispatches a request to its `Transaction` state transition, and builds the response.
 
 use super::error::TxnError;
-use super::request::{EpochPolicy, Producer, TxnRequest, TxnResponse};
+use super::request::{EpochPolicy, TxnRequest, TxnResponse};
 use super::transaction::{Transaction, Transition};
 use thalweg_base::WallMs;
-use thalweg_base::random::Random;
-
-/// The number of epochs among which `transition_after_load` chooses.
-const EPOCH_CHOICES: u64 = 1_024;
 
 /// Returns the transition for a transactional id that has no record yet.
 pub(super) fn initial_transition(
@@ -46,30 +42,6 @@ pub(super) fn next_transition(
     }
 }
 
-/// Like `next_transition`, until the first new producer after the log was loaded. Nothing shows
-/// whether the volume was rolled back, in which case a running producer may have the next epoch.
-/// So the new one gets a random later epoch, which fences the other. It keeps the producer id.
-pub(super) fn transition_after_load(
-    txn: &Transaction,
-    request: &TxnRequest,
-    now: WallMs,
-) -> Result<Transition, TxnError> {
-    match (request, next_transition(txn, request, now)?) {
-        (TxnRequest::Begin(init), Transition::To(mut next))
-            if next.has_new_producer() && next.producer.id == txn.producer.id =>
-        {
-            // Two continuations of a backup allocate different producer ids.
-            let skipped = Random::with_seed(init.fresh.unsigned_abs()).below(EPOCH_CHOICES) as i16;
-            next.producer.epoch = next.producer.epoch.saturating_add(skipped);
-            match next.producer.epoch <= Producer::EPOCH_MAX {
-                true => Ok(Transition::To(next)),
-                false => transition_after_loss(txn, request, now),
-            }
-        }
-        (_, transition) => Ok(transition),
-    }
-}
-
 /// Like `next_transition`, for a producer id whose later epochs the log may have lost. A new
 /// producer gets a new id, because in a used epoch its batches would be acknowledged as duplicates.
 pub(super) fn transition_after_loss(
@@ -82,6 +54,7 @@ pub(super) fn transition_after_loss(
             let mut next = Transaction::new(request, now);
             // Flink stops aborting old transactions at the first id whose epoch is 0, as unused.
             next.producer.epoch += 1;
+            next.last_id = txn.producer.id;
             Ok(Transition::To(next))
         }
         (_, transition) => Ok(transition),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::coordinator::{Effects, Entry, StatePartition, Transactions};
 use super::records::{decode, decode_key};
-use super::request::{Id, Producer};
+use super::request::Id;
 use thalweg_base::limits::TRANSACTION_MEMORY_BYTES;
 use thalweg_base::{ByteCount, Now};
 
@@ -28,21 +28,15 @@ impl Transactions {
         }
     }
 
-    /// Records the producer ids and epochs of transactions that a shard found open at its start.
-    pub fn note_open_transactions(&mut self, epochs: impl IntoIterator<Item = (i64, i16)>) {
-        self.open_at_start.extend(epochs);
-    }
-
     /// Returns true if a producer may have used a later epoch than the one that `id` has here.
     pub(super) fn may_lack_epochs(&self, id: &Id) -> bool {
         let entry = self.entries.get(id);
         let Some((entry, txn)) = entry.and_then(|it| Some((it, it.transaction.as_ref()?))) else {
             return false;
         };
-        let Producer { id, epoch } = txn.producer;
-        let mut open = self.open_at_start.range((id, epoch)..=(id, i16::MAX));
+        let id = txn.producer.id;
         let has_loss = (self.partitions.get(&entry.partition)).is_some_and(|it| it.may_lack_epochs);
-        has_loss && entry.loaded_id == Some(id) || open.any(|(_, used)| *used > epoch)
+        has_loss && entry.loaded_id == Some(id) || id < self.restored_below
     }
 
     /// Replays the next record of the log. Returns false if it cannot be decoded and was skipped.

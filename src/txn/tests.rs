@@ -445,7 +445,7 @@ fn a_producer_with_an_exhausted_epoch_gets_a_new_id() {
 
     assert_ne!(next.id, producer.id);
     assert_eq!(next.epoch, 0);
-    assert_eq!(world.add(producer, &[0]), refused(TxnError::InvalidMapping));
+    assert_eq!(world.add(producer, &[0]), refused(TxnError::Fenced));
 }
 
 #[test]

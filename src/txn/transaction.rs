@@ -62,7 +62,7 @@ pub(super) struct Transaction {
     pub producer: Producer,
     /// The epoch before the last bump, to recognize a retried request (KIP-360), or -1.
     pub last_epoch: i16,
-    /// The producer id before the last epoch exhaustion, or -1.
+    /// The producer id that the current one has replaced, or -1.
     pub last_id: i64,
     /// The producer id to switch to on completion if the epoch is exhausted, or -1.
     pub next_id: i64,
@@ -173,11 +173,6 @@ impl Transaction {
         }))
     }
 
-    /// Returns true in the state after an InitProducerId that has claimed no earlier epoch.
-    pub fn has_new_producer(&self) -> bool {
-        self.state == State::Empty && self.last_epoch == -1
-    }
-
     /// Returns true if `claimed` was given to the current owner of the transactional id. A client
     /// whose epoch was exhausted may have missed the response with its new producer id.
     fn is_same_client(&self, claimed: Producer) -> bool {
@@ -266,7 +261,7 @@ impl Transaction {
         // The response to the last EndTxn may have named a new id, which is not current yet.
         let is_next = producer == self.next_producer();
         if producer.id != current.id && !is_next && !(has_new_id && current.epoch == 0) {
-            return Err(TxnError::InvalidMapping);
+            return Err(self.error_for_other_id());
         }
         let is_current = producer == current;
         let is_retry = if producer.id == current.id {
@@ -374,9 +369,20 @@ impl Transaction {
         self.state == State::Ongoing && self.left_ms(now) <= 0
     }
 
+    /// Returns the error for a producer id that is not the current one. After a replacement it is
+    /// that for an old epoch, which Flink expects when it repeats a commit. Only the last replaced
+    /// id is stored, so every other id may be an earlier one.
+    fn error_for_other_id(&self) -> TxnError {
+        if self.last_id >= 0 {
+            TxnError::Fenced
+        } else {
+            TxnError::InvalidMapping
+        }
+    }
+
     fn check(&self, producer: Producer) -> Result<(), TxnError> {
         if producer.id != self.producer.id {
-            return Err(TxnError::InvalidMapping);
+            return Err(self.error_for_other_id());
         }
         if producer.epoch == self.producer.epoch {
             Ok(())

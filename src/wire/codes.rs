@@ -38,6 +38,10 @@ pub const DISK_FULL: i32 = 10_060;
 /// An empty Thalweg tagged field in a DescribeCluster response: metadata changes are not committed.
 pub const METADATA_STALLED: i32 = 10_061;
 
+/// A Thalweg tagged field in a DescribeCluster response: what holds back cleanup on the node, as a
+/// JSON object of descriptions by reason. It is sent only if the request has an empty such field.
+pub const CLEANUP_HOLDS: i32 = 10_062;
+
 /// An empty Thalweg tagged field in a DescribeCluster request: separate controllers are listed too.
 pub const WITH_CONTROLLERS: i32 = 10_050;
 

@@ -15,6 +15,7 @@ import struct
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from harness import TIMEOUT_S, Cluster
 from raw_client import Connection, array, frame, number_at, string
@@ -53,6 +54,21 @@ class OperatedCluster(Cluster):
 
     def json(self, *words):
         return json.loads(self.run(*words, "--output", "json"))
+
+    def offline(self, node, *words):
+        """Runs a command on a node's directories, and returns its output as JSON."""
+        options = self.node_options(node)
+        line = [self.thalweg, *words, "--data-dir", options[options.index("--data-dir") + 1]]
+        done = subprocess.run([*line, "--output", "json"], capture_output=True, check=False)
+        assert done.stdout, done
+        return json.loads(done.stdout)
+
+    def findings(self, node, what):
+        found = self.offline(node, "doctor", "--listen", self.addresses[node])["findings"]
+        return [f"{it['state']}: {it['found']}" for it in found if it["what"] == what]
+
+    def await_log(self, node, text):
+        self.until(f"node {node} says '{text}'", lambda: any(text in it for it in self.log(node)))
 
     def partitions(self):
         described = self.attempt("topic", "describe", TOPIC, "--output", "json")
@@ -230,6 +246,8 @@ def check_segment_is_refused(cluster, substitute, message):
         cluster.start(1)
         assert cluster.processes[1].wait(TIMEOUT_S) == 73
         assert any(message in line for line in cluster.log(1))
+        [finding] = cluster.findings(1, "journal files")
+        assert finding.startswith("problem") and message in finding, finding
         os.remove(segment)
         os.rename(away, segment)
     assert cluster.values() == ["one"]
@@ -240,7 +258,15 @@ def linked_segment(cluster):
 
 
 def hard_linked_segment(cluster):
-    check_segment_is_refused(cluster, os.link, "has another hard link")
+    cluster.begin_alone()
+    cluster.run("produce", TOPIC, stdin="one\n")
+    with cluster.stopped(1) as data:
+        shutil.copytree(data, f"{data}-links", copy_function=os.link)
+
+    cluster.await_log(1, "has another hard link")
+    [finding] = cluster.findings(1, "journal files")
+    assert finding.startswith("advice") and "hard link" in finding, finding
+    assert cluster.values() == ["one"]
 
 
 def incomplete_segment(cluster):
@@ -262,6 +288,7 @@ def misnamed_segment(cluster):
             cluster.start(1)
             assert cluster.processes[1].wait(TIMEOUT_S) == 73
             assert any(f"{name} is misnamed" in line for line in cluster.log(1))
+            assert "is misnamed" in cluster.findings(1, "journal files")[0]
             os.remove(copy)
     assert cluster.values() == ["one"]
 
@@ -278,6 +305,13 @@ def emptied_shard(cluster):
         os.mkdir(f"{data}/shard-1")
     cluster.until("the empty shard is reported", reports)
     assert all("shard-1" in line for line in reports())
+
+
+def retention_in_a_bitnami_variable(cluster):
+    cluster.options.append("--config-from-env")
+    with mock.patch.dict(os.environ, KAFKA_CFG_LOG_RETENTION_HOURS="-1"):
+        cluster.begin_alone()
+    cluster.await_log(1, "log.retention.ms is '-1'")
 
 
 def removal_by_broker_id(cluster):
@@ -353,14 +387,21 @@ def producer_that_outlives_a_restore(cluster):
     backup = f"{cluster.folder}/backup"
     with cluster.stopped(1) as data:
         shutil.copytree(data, backup)
-    same_id, epoch = init_producer(cluster)
-    assert same_id == producer_id and 1 <= epoch <= 1_024, (same_id, epoch)
+        shutil.rmtree(data)
+        shutil.copytree(backup, data)
+        assert not cluster.offline(1, "cluster", "recover", "--restored")["executed"]
+    assert init_producer(cluster) == (producer_id, 1), "a moved directory is no restore"
 
     with cluster.stopped(1):
         shutil.rmtree(data)
         os.rename(backup, data)
+        cluster.offline(1, "cluster", "recover", "--restored", "--execute")
 
-    assert init_producer(cluster)[0] != producer_id
+    new_id, epoch = init_producer(cluster)
+    assert new_id != producer_id
+    cluster.end([1], signal.SIGTERM)
+    cluster.start_serving(1)
+    assert init_producer(cluster) == (new_id, epoch + 1)
 
 
 def main(thalweg, folder):
@@ -368,11 +409,12 @@ def main(thalweg, folder):
                   segment_put_back, segment_moved_while_running, linked_segment,
                   hard_linked_segment, incomplete_segment, backup_that_ran_alone, older_shard_zero,
                   misnamed_segment, emptied_shard, removal_by_broker_id,
-                  producer_that_outlives_a_restore):
+                  retention_in_a_bitnami_variable, producer_that_outlives_a_restore):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)
             print(f"{story.__name__}: nothing is lost")
 
 
-main(*sys.argv[1:])
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,6 +1,7 @@
 //! Tests the startup banner, JSON logs and shell completions.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -146,5 +147,23 @@ fn every_shell_gets_completions_that_name_the_commands() {
         for name in ["serve", "reset-offsets", "listener-layout"] {
             assert!(printed.contains(name), "{shell}: no {name}");
         }
+    }
+}
+
+#[test]
+fn the_broker_accepts_connections_as_soon_as_it_says_that_it_listens() {
+    let scratch = Scratch::new("serve-listens");
+    for _ in 0..5 {
+        let mut command = serve(&scratch.path("data"), &["--dev", "--cores", "1"]);
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+
+        let connection = lines.map_while(Result::ok).find_map(|line| {
+            let (_, address) = line.split_once("listens on")?;
+            Some(TcpStream::connect(address.trim()))
+        });
+
+        child.kill().and_then(|()| child.wait()).expect("it ends");
+        assert!(matches!(connection, Some(Ok(_))), "{connection:?}");
     }
 }

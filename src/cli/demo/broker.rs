@@ -2,16 +2,13 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::Failure;
 
 use super::Printer;
-
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A broker child process. Its standard input is a pipe from this process, so it stops and removes
 /// its data directory however this process exits.
@@ -142,16 +139,7 @@ impl BrokerOutput {
                 address = found.trim().parse().ok();
             }
         }
-        let started = Instant::now();
-        while started.elapsed() < START_TIMEOUT {
-            if let Some(address) = address.filter(|it| TcpStream::connect(it).is_ok()) {
-                return Ok(address);
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        Err(Failure::failed(
-            "the broker did not start to listen; see its output above",
-        ))
+        address.ok_or_else(|| Failure::failed("the broker named no address; see its output above"))
     }
 
     /// Waits until the broker exits.

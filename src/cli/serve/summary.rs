@@ -1,4 +1,4 @@
-//! The summary that `serve` prints before the first client can connect.
+//! The summary that `serve` prints once it listens.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -8,17 +8,18 @@ use thalweg_base::address::HostPort;
 use thalweg_client::address_of;
 use thalweg_cluster::roles::Role;
 use thalweg_server::bind;
+use thalweg_server::data_dir::disks;
 use thalweg_server::startup::{Startup, display};
 use thalweg_shard::{Layout, Listener};
 
 use crate::VERSION;
 use crate::arguments::Output;
 
-pub fn print(startup: &Startup<'_>, output: Output) {
-    print_line(&match output {
+pub fn format(startup: &Startup<'_>, output: Output) -> String {
+    match output {
         Output::Text => to_text(startup),
         Output::Json => to_json(startup).to_string(),
-    });
+    }
 }
 
 fn to_text(startup: &Startup<'_>) -> String {
@@ -37,6 +38,10 @@ fn to_text(startup: &Startup<'_>) -> String {
     let (shards, cores) = (data_dir.manifest.shards.len(), machine.cores.len());
     rows.push(("directory", format!("{path} ({state})")));
     rows.push(("shards", format!("{shards} on {cores} cores")));
+    let disks = disks::list(data_dir, &startup.settings.directories);
+    if disks.len() > 1 {
+        rows.extend(disks.iter().map(|disk| ("disk", disk.to_string())));
+    }
     rows.push(("driver", machine.driver.name().to_owned()));
     rows.push(("durability", durability(startup)));
     rows.extend(startup.security.summary(&startup.settings.listeners));
@@ -72,6 +77,7 @@ fn to_json(startup: &Startup<'_>) -> Value {
         "clients_use": advertised(startup).join(" and "),
         "listeners": listeners.collect::<Vec<_>>(),
         "directory": display(&startup.data_dir.path),
+        "disks": disks::list(startup.data_dir, &startup.settings.directories),
         "is_new": startup.data_dir.is_new,
         "shards": startup.data_dir.manifest.shards.len(),
         "cores": startup.machine.cores.len(),

@@ -246,6 +246,7 @@ fn alter_config_replaces_all_overrides() {
 
     let configs = Overrides::from([("retention.ms".to_string(), "7".to_string())]);
     let alter = Command::AlterConfig {
+        ends_pause: None,
         id: topic.id,
         configs,
         minimum: None,

@@ -11,6 +11,7 @@ const C: NodeId = NodeId(3);
 
 fn configure(world: &mut World, flush_messages: &str) {
     world.apply(&Command::AlterConfig {
+        ends_pause: None,
         id: world.id("t"),
         configs: Overrides::from([("flush.messages".to_owned(), flush_messages.to_owned())]),
         minimum: None,

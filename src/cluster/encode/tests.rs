@@ -16,7 +16,6 @@ pub fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
         node: NodeId(1),
         shards: vec![ShardId(0), ShardId(1)],
     });
-    let placement = Placement::Spread;
     for n in 0..topics {
         let id = Uuid::from_u128(1_000 + u128::from(n));
         let config = ("retention.ms".to_string(), n.to_string());
@@ -24,7 +23,7 @@ pub fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
             name: format!("topic.{n}"),
             id,
             partitions,
-            placement: placement.clone(),
+            placement: Placement::Spread,
             configs: Overrides::from([config]),
         });
         match n % 4 {
@@ -32,9 +31,10 @@ pub fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
             1 => apply(Command::CreatePartitions {
                 id,
                 total: partitions + 3,
-                placement: placement.clone(),
+                placement: Placement::Spread,
             }),
             2 => apply(Command::AlterConfig {
+                ends_pause: Some(WallMs(60)),
                 id,
                 configs: Overrides::new(),
                 minimum: None,
@@ -112,6 +112,7 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         });
         let found = Findings::default();

@@ -52,6 +52,7 @@ impl World {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         });
         let found = found.clone();

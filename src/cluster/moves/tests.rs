@@ -202,6 +202,7 @@ fn a_move_survives_a_snapshot_and_a_change_of_min_isr_and_takes_no_new_topic() {
 
     world.create("u", 1, Replicas::Listed(vec![nodes(&[1, 2, 3])]), 2);
     world.apply(&Command::AlterConfig {
+        ends_pause: None,
         id: world.id("t"),
         configs: Overrides::from([(MIN_ISR_KEY.to_owned(), "3".to_owned())]),
         minimum: None,

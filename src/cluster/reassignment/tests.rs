@@ -31,6 +31,7 @@ fn metadata(level: u16) -> Metadata {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         });
         let found = Findings::default();
@@ -190,6 +191,7 @@ fn a_stale_command_does_not_restore_the_old_min_isr() {
         kind: kind.clone(),
     };
     let alter = Command::AlterConfig {
+        ends_pause: None,
         id,
         configs: Overrides::from([(MIN_ISR_KEY.to_owned(), "3".to_owned())]),
         minimum: None,
@@ -227,6 +229,7 @@ fn a_min_isr_that_is_raised_while_replicas_are_added_applies_at_once() {
         });
 
         world.apply(&Command::AlterConfig {
+            ends_pause: None,
             id,
             configs: Overrides::from([(MIN_ISR_KEY.to_owned(), raised_to.to_owned())]),
             minimum: None,

@@ -24,6 +24,7 @@ fn register(known: &mut Metadata, node: u16, level: u16) -> Result<(), Refusal> 
         rack: None,
         relaxes_by_default: false,
         cleanup_defaults: None,
+        remembered_defaults: None,
         cleanup_resumes_at: None,
     });
     let (node, shards, found) = (NodeId(node), vec![ShardId::ZERO], Findings::default());

@@ -48,6 +48,7 @@ impl<M: Machine> Core<M> {
         self.end_connections(local, &mut actions);
         if actions.listen {
             self.acceptor.listen(&mut self.ring, local)?;
+            self.stats.note_listening();
         }
         if actions.stop_listening {
             self.acceptor.stop(local);

@@ -181,6 +181,9 @@ pub struct Stats {
     /// Number of shards that have started serving.
     serving: Mutex<usize>,
     one_more_serves: Condvar,
+    /// Number of shards that listen. In a cluster they do so before they serve.
+    listening: Mutex<usize>,
+    one_more_listens: Condvar,
     summary: Mutex<SummarySlot>,
     liveness: Mutex<Liveness>,
 }
@@ -289,6 +292,18 @@ impl Stats {
         stats.serves();
         *self.serving.lock().expect("no holder panics") += 1;
         self.one_more_serves.notify_all();
+    }
+
+    pub(super) fn note_listening(&self) {
+        *self.listening.lock().expect("no holder panics") += 1;
+        self.one_more_listens.notify_all();
+    }
+
+    /// Waits until all shards accept connections.
+    pub fn await_listening(&self) {
+        let listening = self.listening.lock().expect("no holder panics");
+        let is_pending = |listening: &mut usize| *listening < self.shards.len();
+        drop(self.one_more_listens.wait_while(listening, is_pending));
     }
 
     /// Waits until all shards serve clients. Returns false on timeout.

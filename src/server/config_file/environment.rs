@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
-use thalweg_admin::{BrokerConfig, BrokerKey, Named};
+use thalweg_admin::{BrokerConfig, BrokerKey, InForce, Named};
 use thalweg_base::failure::Failure;
+use thalweg_cluster::cleanup_defaults::keeping_more;
+use thalweg_log::Overrides;
 
 use super::{KeyPositions, canonical_name, guards, image_security, set};
 
@@ -29,6 +31,8 @@ pub struct Environment {
     pub positions: KeyPositions,
     /// The cluster id for a new data directory.
     pub cluster_id: Option<String>,
+    /// The topic defaults in `KAFKA_CFG_*` variables that keep more than the built-in ones.
+    pub bitnami_defaults: Overrides,
 }
 
 /// Reads `variables` into `config`. As in Kafka, unknown keys are ignored with a notice. Empty
@@ -61,6 +65,13 @@ pub fn read(
             ));
             continue;
         }
+        if let Some(key) = key.strip_prefix("cfg.")
+            && let Some(defaults) = defaults_keeping_more(key, &value)
+        {
+            // In the order of the names, a smaller unit of time comes later and takes precedence.
+            found.bitnami_defaults.extend(defaults);
+            continue;
+        }
         if BrokerKey::look_up(&key) == Named::Unknown {
             let nearest = BrokerKey::nearest(&key);
             ignored.push(nearest.map_or(name.clone(), |key| format!("{name} (is it {key}?)")));
@@ -81,6 +92,13 @@ pub fn read(
         found.notes.push(message);
     }
     Ok(found)
+}
+
+/// Returns the topic default that a broker key sets, if it keeps more than the built-in one.
+fn defaults_keeping_more(key: &str, value: &str) -> Option<Overrides> {
+    let mut alone = BrokerConfig::default();
+    set(&mut alone, key, value).ok()?;
+    Some(keeping_more(InForce::fixed(&alone).topic_defaults())).filter(|it| !it.is_empty())
 }
 
 /// Returns the keys and values of Bitnami's `KAFKA_CFG_*` variables, without applying them.
@@ -190,6 +208,21 @@ mod tests {
             note.contains("KAFKA_LOG_RETENTION_HOUR (is it log.retention.hours?)"),
             "{note}"
         );
+    }
+
+    #[test]
+    fn only_those_of_bitnamis_variables_are_taken_that_keep_more() {
+        let (_, found) = check(&[
+            ("KAFKA_CFG_LOG_RETENTION_HOURS", "720"),
+            ("KAFKA_CFG_LOG_RETENTION_MS", "-1"),
+            ("KAFKA_CFG_LOG_RETENTION_BYTES", "5"),
+        ])
+        .expect("valid values");
+
+        let expected = [("retention.ms".to_owned(), "-1".to_owned())];
+        assert_eq!(found.bitnami_defaults, expected.into());
+        assert!(found.notes[0].contains("RETENTION_BYTES"), "{found:?}");
+        assert!(!found.notes[0].contains("RETENTION_MS"), "{found:?}");
     }
 
     #[test]

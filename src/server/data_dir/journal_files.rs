@@ -13,7 +13,11 @@ use super::DataDir;
 use super::journals::{Nothing, open_journal};
 
 /// Checks the files of all shards. Errors of the disk are left to recovery, which reports them.
-pub fn check(dir: &DataDir) -> Result<(), Failure> {
+/// Returns a warning if a file has a second hard link.
+pub fn check(dir: &DataDir) -> Result<Option<String>, Failure> {
+    let mut warning = None;
+    // The files of another process change while they are read, and its start has checked them.
+    let is_running = dir.locks.is_empty() && super::is_held(&dir.path);
     for shard in &dir.manifest.shards {
         let files = list(&dir.path.join(&shard.directory));
         files.iter().try_for_each(|file| check_name(file))?;
@@ -27,11 +31,14 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
         }
         let is_shared = |file: &&PathBuf| file.metadata().is_ok_and(|it| it.nlink() > 1);
         if let Some(file) = files.iter().find(is_shared) {
-            return Err(Failure::data_dir(format!(
-                "{} has another hard link, whose records the broker would overwrite. Remove that \
-                 link, or replace this directory with a copy made by 'cp -a --no-preserve=links'",
+            warning = Some(format!(
+                "{} has another hard link, which is no backup: the broker overwrites its files in \
+                 place, so a start on either directory changes both",
                 file.display()
-            )));
+            ));
+        }
+        if is_running {
+            continue;
         }
         if let Some(file) = incomplete_segment(dir, shard, files) {
             return Err(Failure::data_dir(format!(
@@ -43,7 +50,7 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
             )));
         }
     }
-    Ok(())
+    Ok(warning)
 }
 
 /// Returns the journal files in a shard's directory.

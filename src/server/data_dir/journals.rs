@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use thalweg_base::Now;
 use thalweg_base::failure::Failure;
+use thalweg_cluster::MetadataLog;
 use thalweg_journal::{EntryHead, Index, Journal, Replay, StreamId};
 use thalweg_runtime::BlockPool;
 use thalweg_runtime::real::FileDirectory;
@@ -38,6 +39,13 @@ pub(crate) fn open_journal(
     let settings = dir.manifest.journal_of(shard);
     let journal = Journal::open(settings, &mut shadow, pool, Now::default(), replay);
     Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
+}
+
+/// Reads the metadata from shard 0 without writing anything.
+pub fn open_metadata(dir: &DataDir) -> Result<MetadataLog, Failure> {
+    let first = &dir.manifest.shards[0];
+    let (mut journal, mut shadow) = open_journal(dir, first, &mut Nothing)?;
+    MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(dir, first, &it))
 }
 
 pub(crate) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {

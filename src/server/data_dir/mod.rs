@@ -4,8 +4,8 @@
 //! Must not know: listeners, the other nodes.
 //! May use: `config_file`.
 
-pub(crate) mod copies;
 pub(crate) mod disk_space;
+pub mod disks;
 mod files;
 pub(crate) mod foreign_files;
 pub(crate) mod journal_files;
@@ -54,7 +54,7 @@ pub struct DataDir {
     pub manifest: Manifest,
     /// True if this process initialized the directory.
     pub is_new: bool,
-    _locks: Vec<File>,
+    locks: Vec<File>,
 }
 
 impl DataDir {
@@ -119,7 +119,7 @@ impl DataDir {
             path: path.to_owned(),
             manifest,
             is_new: found.is_none(),
-            _locks: locks,
+            locks,
         })
     }
 
@@ -149,7 +149,7 @@ impl DataDir {
         fs::remove_file(self.path.join("manifest.toml"))?;
         fs::remove_file(self.path.join("lock"))?;
         // Most directories do not have this file.
-        let _ = fs::remove_file(self.path.join(omitted_defaults::FILE));
+        let _ = fs::remove_file(self.path.join(omitted_defaults::CONFIGURED_FILE));
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             // Left over from an interrupted disk probe (`runtime::probe`).
@@ -199,8 +199,7 @@ fn lock_shards(
     Ok(locks)
 }
 
-/// Records the shards' owner and birth time, and logs those that are not where `stored` or the
-/// command says.
+/// Records the shards' owner, and logs those that are not where `stored` or the command says.
 fn record_owners(
     path: &Path,
     shards: &[ShardPlace],
@@ -221,9 +220,6 @@ fn record_owners(
         // A full disk must not prevent the start that deletes records.
         if let Err(error) = named.record_owner(&directory) {
             thalweg_base::warn!("cannot record the owner of {shown}: {error}");
-        }
-        if let Err(error) = copies::record_birth_time(&directory) {
-            thalweg_base::warn!("cannot record the birth time of {shown}: {error}");
         }
     }
 }
@@ -319,8 +315,24 @@ pub fn hold_all(paths: &[PathBuf]) -> Result<DataDir, Failure> {
         path: path.to_owned(),
         manifest,
         is_new: false,
-        _locks: locks,
+        locks,
     })
+}
+
+/// Finds the shards as a start does, but takes no lock. Returns `None` for a new directory.
+pub(crate) fn read_unlocked(paths: &[PathBuf]) -> Result<Option<DataDir>, Failure> {
+    let path = first_of(paths);
+    let Some(manifest) = read_manifest(path)? else {
+        return Ok(None);
+    };
+    let manifest = with_shards_found(manifest, &NamedDirectories::new(paths))?;
+    check_existing(path, &manifest, None)?;
+    Ok(Some(DataDir {
+        path: path.to_owned(),
+        manifest,
+        is_new: false,
+        locks: Vec::new(),
+    }))
 }
 
 /// Returns true if a running broker has locked the directory.
@@ -369,7 +381,10 @@ fn check_existing(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Res
                 Some(name) => {
                     format!("Kafka has renamed it to {name}: stop Kafka, and rename it back")
                 }
-                None => "mount or restore it".to_owned(),
+                None => "mount or restore it, and name its parent in --data-dir. If the disk was \
+                         replaced, run 'thalweg cluster recover --replaced-disk' with the same \
+                         --data-dir"
+                    .to_owned(),
             };
             return Err(Failure::data_dir(format!(
                 "{} is missing, where the manifest of {} has shard {}: {remedy}",
@@ -433,7 +448,8 @@ fn check_empty(paths: &[PathBuf], first_new: usize, shards: usize) -> Result<(),
         if fs::read_dir(&directory).is_ok_and(|mut files| files.next().is_some()) {
             return Err(Failure::data_dir(format!(
                 "{} holds data, but no manifest.toml lists it: restore that file in {}, or \
-                 choose another directory with --data-dir",
+                 choose another directory with --data-dir. If that disk of a cluster's node was \
+                 replaced, move the shards off its other disks too: it then copies all replicas",
                 directory.display(),
                 paths[0].display()
             )));

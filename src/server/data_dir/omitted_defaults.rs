@@ -1,8 +1,8 @@
-//! Keeps the records of a node that is started without its defaults for retention and compaction.
+//! The defaults for retention and compaction that a start's configuration omits.
 //!
-//! Without its configuration file, or with a misspelt key, a broker would delete all records that
-//! are older than a week. So the data directory records the static defaults that keep more than the
-//! built-in ones, and each stays in force until a start sets its key.
+//! As in Kafka, the built-in default then applies, and the start warns if that deletes more. There
+//! are two exceptions: a value that release 0.3.0 has remembered stays until its key is set, and a
+//! value of Bitnami's variables applies if it keeps more.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,22 +10,24 @@ use std::path::Path;
 
 use thalweg_admin::{BrokerConfig, InForce};
 use thalweg_base::failure::Failure;
-use thalweg_cluster::cleanup_defaults::keeping_more;
+use thalweg_cluster::cleanup_defaults::{keeping_more, omitted};
 use thalweg_log::{ConfigKey, Overrides};
 
 use super::files::replace_file;
 use crate::config_file;
 
-/// The file beside the manifest. It has the defaults by the names of their topic configs.
-pub const FILE: &str = "cleanup-defaults.json";
+/// The defaults that release 0.3.0 has remembered, by topic key. No entry is ever added.
+const REMEMBERED_FILE: &str = "cleanup-defaults.json";
+/// The defaults of the last start that keep more than the built-in ones, only for the warning.
+pub const CONFIGURED_FILE: &str = "last-defaults.json";
 
-/// Adds the recorded defaults that `broker` omits, each with a note, and records the result.
+/// Adds the remembered and the `bitnami` defaults that `broker` omits. Returns notes for the start.
 pub fn restore(
     directory: &Path,
     broker: &mut BrokerConfig,
-    notes: &mut Vec<String>,
-) -> Result<(), Failure> {
-    let path = directory.join(FILE);
+    bitnami: &Overrides,
+) -> Result<Vec<String>, Failure> {
+    let path = directory.join(REMEMBERED_FILE);
     let unreadable = |why: String| {
         Failure::data_dir(format!(
             "{}: {why}; check that the configuration has the intended retention and cleanup \
@@ -33,32 +35,48 @@ pub fn restore(
             path.display()
         ))
     };
-    let recorded = read(&path).map_err(unreadable)?;
-    let given = InForce::fixed(broker).topic_defaults();
-    for (name, value) in &recorded {
-        let Some(key) = ConfigKey::find(name).filter(|_| !given.contains_key(name)) else {
-            continue;
-        };
-        // Either policy deletes records that the other keeps, so neither applies.
-        let value = match key.name {
-            "cleanup.policy" => "",
-            _ => value.as_str(),
-        };
+    let given = |broker: &BrokerConfig| InForce::fixed(broker).topic_defaults();
+    let mut notes = Vec::new();
+    let remembered = omitted(&given(broker), read(&path).map_err(unreadable)?);
+    for (key, value) in with_keys(&remembered) {
         config_file::set(broker, key.broker_name, value).map_err(unreadable)?;
+        broker.remembered_defaults.insert(key.name.to_owned());
         notes.push(format!(
             "{} is no longer configured, and its default would delete records that earlier starts \
              kept, so it is '{value}': set it as before, or to {} for the default",
             key.broker_name, key.default
         ));
     }
-    let current = keeping_more(InForce::fixed(broker).topic_defaults());
-    // A full disk must not prevent the start that deletes records.
-    if current != recorded
-        && let Err(failure) = replace_file(directory, FILE, &serde_json::json!(current).to_string())
-    {
-        notes.push(failure.message);
+    for (key, value) in with_keys(&omitted(&given(broker), bitnami.clone())) {
+        config_file::set(broker, key.broker_name, value).map_err(Failure::config)?;
+        if value.is_empty() {
+            // The operator has not asked for an empty policy, so the status must show it.
+            broker.remembered_defaults.insert(key.name.to_owned());
+        }
+        notes.push(format!(
+            "{} is '{value}', to keep the records that its KAFKA_CFG_* variable would keep: name \
+             that variable KAFKA_*",
+            key.broker_name
+        ));
     }
-    Ok(())
+    let last = read(&directory.join(CONFIGURED_FILE)).unwrap_or_default();
+    for (key, _) in with_keys(&omitted(&given(broker), last.clone())) {
+        notes.push(format!(
+            "{} was '{}' and has been removed, so its default '{}' applies, which DELETES MORE",
+            key.broker_name, last[key.name], key.default
+        ));
+    }
+    notes.extend(store(directory, REMEMBERED_FILE, &remembered));
+    notes.extend(store(
+        directory,
+        CONFIGURED_FILE,
+        &keeping_more(given(broker)),
+    ));
+    Ok(notes)
+}
+
+fn with_keys(defaults: &Overrides) -> impl Iterator<Item = (&'static ConfigKey, &String)> {
+    (defaults.iter()).filter_map(|(name, value)| Some((ConfigKey::find(name)?, value)))
 }
 
 fn read(path: &Path) -> Result<Overrides, String> {
@@ -69,39 +87,54 @@ fn read(path: &Path) -> Result<Overrides, String> {
     }
 }
 
+/// Updates a file. Returns an error as a note, because a full disk must not prevent the start.
+fn store(directory: &Path, file: &str, defaults: &Overrides) -> Option<String> {
+    if read(&directory.join(file)).as_ref() == Ok(defaults) {
+        return None;
+    }
+    let text = serde_json::json!(defaults).to_string();
+    Some(replace_file(directory, file, &text).err()?.message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_default_that_keeps_more_stays_in_force_until_its_key_is_set() {
+    fn only_a_default_that_an_earlier_release_has_remembered_outlasts_its_key() {
         let path = std::env::temp_dir().join(format!("thalweg-omitted-{}", std::process::id()));
         fs::create_dir_all(&path).expect("a directory");
+        fs::write(path.join(REMEMBERED_FILE), r#"{"retention.ms":"-1"}"#).expect("a file");
 
-        for (given, expected, note_count) in [
-            ("log.retention.hours=-1", "retention.ms=-1", 0),
-            ("", "retention.ms=-1", 1),
-            ("", "retention.ms=-1", 1),
-            ("log.retention.minutes=1", "retention.ms=60000", 0),
-            ("", "", 0),
-            ("log.cleanup.policy=compact", "cleanup.policy=compact", 0),
-            ("", "cleanup.policy=", 1),
-            ("", "cleanup.policy=", 1),
-            ("log.cleanup.policy=delete", "cleanup.policy=delete", 0),
-            ("", "", 0),
+        for (given, bitnami, expected, note_count) in [
+            ("", "", "retention.ms=-1", 1),
+            ("", "retention.ms=999000000", "retention.ms=-1", 1),
+            ("log.retention.hours=-1", "", "retention.ms=-1", 0),
+            ("", "", "", 1),
+            ("", "", "", 0),
+            ("", "retention.ms=-1", "retention.ms=-1", 1),
+            ("log.retention.ms=5", "retention.ms=-1", "retention.ms=5", 0),
+            ("", "cleanup.policy=compact", "cleanup.policy=", 1),
+            (
+                "log.cleanup.policy=compact",
+                "",
+                "cleanup.policy=compact",
+                0,
+            ),
+            ("", "", "", 1),
         ] {
-            let (mut broker, mut notes) = (BrokerConfig::default(), Vec::new());
+            let mut broker = BrokerConfig::default();
             if let Some((key, value)) = given.split_once('=') {
                 config_file::set(&mut broker, key, value).expect("it is valid");
             }
+            let bitnami = bitnami.split_once('=').map(|it| (it.0.into(), it.1.into()));
 
-            let restored = restore(&path, &mut broker, &mut notes);
+            let notes = restore(&path, &mut broker, &Overrides::from_iter(bitnami));
 
-            assert_eq!(restored.map_err(|it| it.message), Ok(()));
             let defaults = InForce::fixed(&broker).topic_defaults();
             let shown = Vec::from_iter(defaults.iter().map(|it| format!("{}={}", it.0, it.1)));
             assert_eq!(shown.concat(), expected, "{given}");
-            assert_eq!(notes.len(), note_count, "{given}");
+            assert_eq!(notes.expect("it starts").len(), note_count, "{given}");
         }
         fs::remove_dir_all(&path).expect("ours");
     }

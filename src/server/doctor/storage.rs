@@ -8,7 +8,7 @@ use thalweg_base::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES};
 use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
 
 use super::finding::Finding;
-use crate::data_dir;
+use crate::data_dir::{self, disks, journal_files};
 use crate::machine::requirements::IN_MEMORY;
 
 const AREA: &str = "data directory";
@@ -55,6 +55,29 @@ pub fn check_all(data_dir: &Path) -> Vec<Finding> {
     let all = shards.iter().map(|shard| probe::prepared(shard));
     findings.push(volume.prepared(all.fold(PreparedFinding::default(), PreparedFinding::plus)));
     findings
+}
+
+/// Names the shards in each of a node's directories, and checks their files as a start does.
+pub fn check_shards(paths: &[PathBuf]) -> Vec<Finding> {
+    let dir = match data_dir::read_unlocked(paths) {
+        Ok(Some(dir)) => dir,
+        Ok(None) => return Vec::new(),
+        Err(failure) => return vec![Finding::ok(AREA, "shards", failure.message).problem([""; 0])],
+    };
+    let disks = disks::list(&dir, paths).into_iter().map(|disk| {
+        let finding = Finding::ok(AREA, "shards", disk.to_string());
+        if disk.shards.is_empty() {
+            return finding.advice([format!("mv DIR/shard-N {}/", disk.directory)]);
+        }
+        finding
+    });
+    let finding = |found: &str| Finding::ok(AREA, "journal files", found);
+    let files = match journal_files::check(&dir) {
+        Ok(None) => finding("no problems"),
+        Ok(Some(warning)) => finding(&warning).advice(["cp -a DIR BACKUP    # instead of cp -l"]),
+        Err(failure) => finding(&failure.message).problem([""; 0]),
+    };
+    disks.chain([files]).collect()
 }
 
 /// Returns the finding for an unwritable directory. `existing` is the data directory, or its

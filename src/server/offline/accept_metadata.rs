@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use thalweg_base::ShardId;
 use thalweg_base::failure::Failure;
+use thalweg_cluster::Metadata;
 use thalweg_cluster::history::HistoryPosition;
-use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_log::CopyId;
 use thalweg_shard::Manifest;
 
 use crate::data_dir::DataDir;
-use crate::data_dir::journals::{Nothing, open_journal, unreadable};
+use crate::data_dir::journals::{Nothing, open_journal, open_metadata};
 
 /// The differences between a shard's journal and the metadata.
 #[derive(Clone, Copy, Debug)]
@@ -63,10 +63,7 @@ pub(super) fn accepting(manifest: &Manifest, shards: &[ShardSurvey]) -> Manifest
 
 /// Returns the shards that are newer than the metadata. With `execute`, allows a start with them.
 pub fn accept(dir: &mut DataDir, execute: bool) -> Result<Vec<ShardSurvey>, Failure> {
-    let first = &dir.manifest.shards[0];
-    let (mut journal, mut shadow) = open_journal(dir, first, &mut Nothing)?;
-    let log = MetadataLog::open(&mut journal, &mut shadow);
-    let log = log.map_err(|it| unreadable(dir, first, &it))?;
+    let log = open_metadata(dir)?;
     let mut shards = survey(dir, log.metadata());
     if dir.manifest.recovery.is_none() {
         check_single_node(log.metadata(), &shards)?;

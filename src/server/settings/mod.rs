@@ -38,6 +38,8 @@ pub struct Settings {
     pub broker: BrokerConfig,
     /// Warnings about the configuration, for the operator.
     pub notes: Vec<String>,
+    /// `Environment::bitnami_defaults`, which apply once the data directory is open.
+    pub(crate) bitnami_defaults: thalweg_log::Overrides,
     /// The client listeners. Only a separate controller has none.
     pub listeners: Vec<ListenAt>,
     pub layout: Layout,
@@ -76,11 +78,9 @@ impl Settings {
 
     fn resolve_with(options: &Serve, variables: &[(String, String)]) -> Result<Self, Failure> {
         let mut broker = BrokerConfig::default();
-        let Environment {
-            mut notes,
-            mut positions,
-            cluster_id,
-        } = read(options, variables, &mut broker)?;
+        let environment = read(options, variables, &mut broker)?;
+        let mut notes = environment.notes;
+        let mut positions = environment.positions;
         notes.extend(apply_flags(options, &mut broker, &mut positions)?);
         image_security::read_jvm_options(variables, &mut broker)?;
         if options.dev {
@@ -115,7 +115,8 @@ impl Settings {
             listeners,
             layout: Layout::of(&broker),
             directories,
-            cluster_id,
+            bitnami_defaults: environment.bitnami_defaults,
+            cluster_id: environment.cluster_id,
             node: listed.map(PeerList::node).or(node),
             peers,
             cores: get_u16(&broker, "cores"),
@@ -265,6 +266,7 @@ fn read(
     let found = environment::read(variables.iter().cloned(), broker)?;
     all.notes.extend(found.notes);
     all.positions.cover(found.positions);
+    all.bitnami_defaults = found.bitnami_defaults;
     all.cluster_id = found.cluster_id;
     Ok(all)
 }
@@ -361,7 +363,7 @@ fn node(broker: &BrokerConfig) -> Result<Option<NodeId>, Failure> {
     Ok(Some(NodeId(id)))
 }
 
-fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
+pub fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
     let text = broker.value_of("log.dirs").or(broker.value_of("log.dir"));
     let text = text.unwrap_or_default();
     let names = text

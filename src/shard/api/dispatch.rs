@@ -37,7 +37,7 @@ impl Shard {
             Request::DescribeTopicPartitions(it) => {
                 self.answer(context, it, metadata::describe_topic_partitions)
             }
-            Request::DescribeCluster(it) => self.answer(context, it, metadata::describe_cluster),
+            Request::DescribeCluster(it) => self.describe_cluster(context, it),
             Request::DescribeQuorum(it) => self.answer(context, it, metadata::describe_quorum),
             Request::UnregisterBroker(it) => self.unregister_broker(context, &it),
             Request::AddRaftVoter(it) => self.add_raft_voter(context, &it),

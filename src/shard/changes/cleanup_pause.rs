@@ -58,12 +58,12 @@ impl Shard {
         })
     }
 
-    /// Returns whether a pause that any node has begun still lasts. Partitions and their leaders
-    /// move, so a pause holds on every shard of every node.
-    pub(crate) fn is_cleanup_paused(&self) -> bool {
+    /// Returns the end of the pause that any node has begun, if it still lasts. Partitions and
+    /// their leaders move, so a pause holds on every shard of every node.
+    pub(crate) fn cleanup_pause_end(&self) -> Option<WallMs> {
         let local = self.metadata.history.cleanup_resumes_at;
-        let mut ends = self.registered_pauses().chain(local);
-        ends.any(|end| self.certain_time() < end)
+        let end = self.registered_pauses().chain(local).max();
+        end.filter(|end| self.certain_time() < *end)
     }
 
     /// Returns the wall time without an unconfirmed jump, which would end a pause early.

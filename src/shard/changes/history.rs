@@ -10,7 +10,6 @@
 //! single node knows that it has lost the last changes of its own history.
 
 use crate::machine::Shard;
-use crate::message::Message;
 use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::history::HistoryPosition;
 
@@ -49,27 +48,13 @@ impl Shard {
         self.metadata.history.numbers_at_stored_position = None;
     }
 
-    /// Returns true if this shard's directory is a copy, or if on a single node it may be older
-    /// than the others: it has missed a start, or another shard has paused the cleanup because the
-    /// metadata lacks changes.
+    /// Returns true if this shard of a single node may be older than the others: it has missed a
+    /// start, or another shard has paused the cleanup because the metadata lacks changes.
     pub(crate) fn may_be_restored(&self) -> bool {
         let history = &self.metadata.history;
         let opened = self.metadata.image().zip(history.position_at_open);
         let has_missed_start = opened.is_some_and(|(image, at)| image.has_epoch_since(at));
-        self.config.defaults.is_copy
-            || self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
-    }
-
-    /// Tells this node's transaction coordinators which epochs are in use. A coordinator's shard
-    /// may have been restored from a snapshot of the last run, which no position reveals.
-    pub(crate) fn broadcast_open_transactions(&mut self) {
-        let epochs = Vec::from_iter(self.replicas.partitions.open_producer_epochs());
-        if !epochs.is_empty() {
-            self.turn.broadcast(|| Message::OpenTransactions {
-                epochs: epochs.clone(),
-            });
-            (self.coordinators.transactions).note_open_transactions(epochs);
-        }
+        self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
     }
 
     /// Returns true, and logs why the node cannot start, if the metadata has another history than

@@ -10,6 +10,7 @@
 //! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
 //! `snapshot`.
 
+mod cleanup_holds;
 mod cleanup_pause;
 mod former_replicas;
 mod history;
@@ -221,7 +222,7 @@ impl Shard {
         };
         let differing = &after.differing_brokers;
         let is_new = *differing != self.metadata.topic_configs.differing_brokers;
-        if is_new && !differing.is_empty() && self.id == ShardId::ZERO {
+        if is_new && after.has_disagreement && self.id == ShardId::ZERO {
             thalweg_base::warn!(
                 nodes = ?Vec::from_iter(differing.iter().map(|it| it.0)),
                 "other brokers have other defaults for retention or cleanup.policy than this one, \

@@ -36,6 +36,10 @@ pub struct Manifest {
     /// By shard, the stored position that the operator has allowed the metadata to lack.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_history: BTreeMap<u16, HistoryPosition>,
+    /// The next producer id of the backup from which the operator has last restored the directory.
+    /// Lower ids are replaced, because the backup may lack epochs that producers have used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_below: Option<i64>,
     /// The directory was created for a node of a cluster. Releases up to 0.2.0 (commit 6786e400)
     /// did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -94,6 +98,7 @@ impl Manifest {
             clock_accepted: None,
             recovery: None,
             accepted_history: BTreeMap::new(),
+            restored_below: None,
             created_with_peers: false,
             peer_address: None,
             has_added_shards: false,

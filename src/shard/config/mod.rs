@@ -97,8 +97,8 @@ pub struct Defaults {
     /// The position that the operator has allowed the metadata to lack, if this shard has stored it
     /// (`thalweg cluster recover`). `ShardConfig::apply` keeps it.
     pub accepted_history: Option<HistoryPosition>,
-    /// Whether the shard's directory is a copy, and so may be a restored backup.
-    pub is_copy: bool,
+    /// `Manifest::restored_below`, or 0. `ShardConfig::apply` keeps it.
+    pub restored_below: i64,
 }
 
 /// Limits of each connection.
@@ -129,7 +129,7 @@ impl Default for Defaults {
             fetch_sessions: FETCH_SESSIONS_MAX,
             memory: MemoryLimits::MAX,
             accepted_history: None,
-            is_copy: false,
+            restored_below: 0,
         }
     }
 }

@@ -79,9 +79,9 @@ impl TransactionCoordinator {
         self.state.txns.note_loss(partition);
     }
 
-    /// Records the producer ids and epochs of transactions that a shard found open at its start.
-    pub fn note_open_transactions(&mut self, epochs: Vec<(i64, i16)>) {
-        self.state.txns.note_open_transactions(epochs);
+    /// Records that the producer ids below `next_id` are from a restored backup.
+    pub fn note_restore(&mut self, next_id: i64) {
+        self.state.txns.restored_below = next_id;
     }
 
     /// Completes a marker write, which is retried unless `is_done`.

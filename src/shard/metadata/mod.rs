@@ -14,7 +14,7 @@ pub mod quorum_status;
 pub mod start_position;
 pub mod topic_configs;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::config::ShardConfig;
 use thalweg_access::AccessState;
@@ -25,7 +25,7 @@ use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
 use thalweg_journal::StreamId;
-use thalweg_log::LeaderEpoch;
+use thalweg_log::{CompactionHold, LeaderEpoch};
 
 use log_reports::LogReports;
 use quorum_status::QuorumStatus;
@@ -43,7 +43,7 @@ pub struct MetadataCopy {
     /// Whether the metadata includes this node's registration. Until then, a cluster member has
     /// only the metadata from its disk, whose leaders may be stale.
     pub is_current: bool,
-    /// On shard 0, the time of the last `Message::Confirmed`.
+    /// The time of the last `Message::Confirmed`, or else the end of the start.
     pub confirmed_at: Ticks,
     /// The changes that are not fully applied.
     pub changes: Unapplied,
@@ -53,6 +53,8 @@ pub struct MetadataCopy {
     pub failed: BTreeSet<ShardId>,
     /// Shards whose disks are full, on a standalone node. A cluster has them in its metadata.
     pub full: BTreeSet<ShardId>,
+    /// What holds back compaction on each shard of this node.
+    pub compaction_holds: BTreeMap<ShardId, BTreeSet<CompactionHold>>,
     /// The status of the metadata quorum, in cluster mode.
     pub quorum: QuorumStatus,
     /// The state of this shard's log reports to the controller.
@@ -108,6 +110,7 @@ impl MetadataCopy {
             topic_configs: TopicConfigs::new(InForce::fixed(&config.broker)),
             failed: BTreeSet::new(),
             full: BTreeSet::new(),
+            compaction_holds: BTreeMap::new(),
             quorum: QuorumStatus::default(),
             log_reports: LogReports::default(),
             timeouts: Timeouts::default(),

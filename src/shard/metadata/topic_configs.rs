@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_admin::InForce;
+use thalweg_admin::{InForce, Source};
 use thalweg_base::NodeId;
-use thalweg_cluster::cleanup_defaults::{CleanupDefaults, add_omitted, cleanup_overrides};
-use thalweg_cluster::{Metadata, Topic};
-use thalweg_log::{Conversion, Overrides, TopicConfig};
+use thalweg_cluster::cleanup_defaults::{CleanupDefaults, StaticDefaults, cleanup_overrides};
+use thalweg_cluster::{Metadata, MetadataVersion, Topic};
+use thalweg_log::{ConfigKey, Conversion, TopicConfig};
 use thalweg_wire::batch::Codec;
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
@@ -21,19 +21,27 @@ pub struct TopicConfigs {
     is_compaction_disputed: bool,
     /// The brokers whose defaults for retention or compaction differ from this one's.
     pub differing_brokers: Vec<NodeId>,
+    /// Whether the registered defaults differ, which include the remembered ones.
+    pub has_disagreement: bool,
+    /// The broker keys whose remembered defaults are in force on this node.
+    pub remembered_keys: Vec<&'static str>,
     /// The static defaults for cleanup that each broker has last registered. The metadata loses
     /// them as soon as one node runs an earlier release.
-    registered: BTreeMap<NodeId, Overrides>,
+    registered: BTreeMap<NodeId, StaticDefaults>,
 }
 
 impl TopicConfigs {
     /// Computes the topic defaults from the broker's static and dynamic config.
     pub fn new(broker: InForce<'_>) -> Self {
-        Self::beside(broker, &[])
+        Self::beside(broker, &[], false)
     }
 
     /// Like `new`, in a cluster whose other brokers have these defaults for cleanup.
-    pub fn beside(broker: InForce<'_>, others: &[(NodeId, CleanupDefaults)]) -> Self {
+    fn beside(
+        broker: InForce<'_>,
+        others: &[(NodeId, CleanupDefaults)],
+        joins_limits: bool,
+    ) -> Self {
         let plain = TopicConfig::from_overrides(&broker.topic_defaults()).or_else(|error| {
             // Values are validated when they are set. One that an older version accepted, or two
             // concurrent changes that contradict each other, must not prevent a start.
@@ -46,8 +54,9 @@ impl TopicConfigs {
         });
         // These are parsed apart, so that another key's invalid value cannot shorten a retention.
         let local = CleanupDefaults::parse(&cleanup_overrides(broker.topic_defaults()));
-        let all = others.iter().map(|(_, defaults)| *defaults);
-        let agreed = all.fold(local, CleanupDefaults::keeping_most);
+        let all = Vec::from_iter(others.iter().map(|(_, defaults)| *defaults).chain([local]));
+        plain.joint_limit = CleanupDefaults::joint_limit(&all).filter(|_| joins_limits);
+        let agreed = all.into_iter().fold(local, CleanupDefaults::keeping_most);
         agreed.apply_to(&mut plain);
         let differing = others.iter().filter(|(_, defaults)| *defaults != local);
         Self {
@@ -55,6 +64,8 @@ impl TopicConfigs {
             is_compaction_disputed: plain.cleanup.compact && !agreed.compacts(),
             plain: Arc::new(plain),
             differing_brokers: differing.map(|(node, _)| *node).collect(),
+            has_disagreement: others.windows(2).any(|pair| pair[0].1 != pair[1].1),
+            remembered_keys: Vec::new(),
             registered: BTreeMap::new(),
         }
     }
@@ -62,28 +73,39 @@ impl TopicConfigs {
     /// Computes the defaults of the node `local` again, from its config and the registrations.
     pub(crate) fn updated(&self, broker: InForce<'_>, local: NodeId, image: &Metadata) -> Self {
         let mut registered = BTreeMap::from_iter(image.brokers().filter_map(|node| {
-            let current = image.member(node)?.cleanup_defaults.as_ref();
-            Some((node, current.or(self.registered.get(&node))?.clone()))
+            let current = StaticDefaults::of(image.member(node)?);
+            Some((
+                node,
+                current.or_else(|| self.registered.get(&node).cloned())?,
+            ))
         }));
         // The node's own registration may have defaults that were lost with its disk. A standalone
         // node never renews it, so its present config takes precedence.
-        if let Some(own) = registered.get_mut(&local) {
-            *own = static_cleanup(broker, Some(own));
-        }
-        let all = Vec::from_iter(registered.iter().map(|(node, defaults)| {
-            (
-                *node,
-                CleanupDefaults::with_dynamic(image, *node, defaults.clone()),
-            )
+        let defaults = static_cleanup(broker, registered.get(&local));
+        let remembered = defaults.remembered.iter().flatten();
+        let remembered = remembered.filter_map(|name| ConfigKey::find(name));
+        let is_static = |key: &&ConfigKey| {
+            (broker.topic_default(key)).all(|it| it.source == Source::StaticBroker)
+        };
+        let remembered_keys = remembered
+            .filter(is_static)
+            .map(|it| it.broker_name)
+            .collect();
+        registered.entry(local).and_modify(|it| *it = defaults);
+        let counted = image.brokers_deciding_cleanup().into_iter();
+        let all = Vec::from_iter(counted.filter_map(|node| {
+            let values = registered.get(&node)?.values.clone();
+            Some((node, CleanupDefaults::with_dynamic(image, node, values)))
         }));
         Self {
             registered,
-            ..Self::beside(broker, &all)
+            remembered_keys,
+            ..Self::beside(broker, &all, image.supports(MetadataVersion::FaultModel))
         }
     }
 
     /// Returns the defaults for cleanup that the node `local` registers.
-    pub(crate) fn to_register(&self, broker: InForce<'_>, local: NodeId) -> Overrides {
+    pub(crate) fn to_register(&self, broker: InForce<'_>, local: NodeId) -> StaticDefaults {
         static_cleanup(broker, self.registered.get(&local))
     }
 
@@ -100,6 +122,9 @@ impl TopicConfigs {
     /// Returns the effective config of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
         let mut config = self.with_overrides_of(topic);
+        if config.ended_pause != topic.config.ended_pause {
+            Arc::make_mut(&mut config).ended_pause = topic.config.ended_pause;
+        }
         if self.is_compaction_disputed && !topic.overrides.contains_key("cleanup.policy") {
             let config = Arc::make_mut(&mut config);
             (config.min_compaction_lag_ms, config.max_compaction_lag_ms) = (i64::MAX, i64::MAX);
@@ -159,10 +184,15 @@ impl TopicConfigs {
 }
 
 /// Returns a broker's static defaults for cleanup, with the `former` ones that stay in force.
-fn static_cleanup(broker: InForce<'_>, former: Option<&Overrides>) -> Overrides {
-    let mut given = cleanup_overrides(InForce::fixed(broker.fixed).topic_defaults());
-    add_omitted(&mut given, former.cloned().unwrap_or_default());
-    given
+fn static_cleanup(broker: InForce<'_>, former: Option<&StaticDefaults>) -> StaticDefaults {
+    let mut defaults = StaticDefaults {
+        values: cleanup_overrides(InForce::fixed(broker.fixed).topic_defaults()),
+        remembered: Some(broker.fixed.remembered_defaults.clone()),
+    };
+    if let Some(former) = former {
+        defaults.inherit(former);
+    }
+    defaults
 }
 
 #[cfg(test)]
@@ -171,6 +201,7 @@ mod tests {
     use thalweg_admin::{BrokerConfig, BrokerKey};
     use thalweg_base::ShardId;
     use thalweg_cluster::{Command, Findings, MetadataVersion, NodeState, Registration};
+    use thalweg_log::Overrides;
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
         let pairs = overrides.iter();
@@ -185,7 +216,7 @@ mod tests {
         broker.set(key, "compact").expect("a value");
         let other = (NodeId(2), CleanupDefaults::parse(&Overrides::new()));
 
-        let configs = TopicConfigs::beside(InForce::fixed(&broker), &[other]);
+        let configs = TopicConfigs::beside(InForce::fixed(&broker), &[other], true);
 
         let plain = configs.of(&topic(&[]));
         assert!(plain.cleanup.compact && !plain.cleanup.delete);
@@ -203,7 +234,8 @@ mod tests {
             CleanupDefaults::parse(&cleanup_overrides(longer)),
         );
 
-        let configs = TopicConfigs::beside(InForce::fixed(&BrokerConfig::default()), &[other]);
+        let configs =
+            TopicConfigs::beside(InForce::fixed(&BrokerConfig::default()), &[other], true);
 
         let config = configs.of(&topic(&[("cleanup.policy", "compact")]));
         assert_eq!(config.min_compaction_lag_ms, 999_000_000);
@@ -253,6 +285,7 @@ mod tests {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: retention.map(|it| topic(&[("retention.ms", it)]).overrides),
+            remembered_defaults: None,
             cleanup_resumes_at: None,
         });
         let found = Findings::default();
@@ -292,7 +325,7 @@ mod tests {
             let after = before.updated(broker, local, &registered(None));
 
             assert_eq!(after.plain.retention_ms, None);
-            assert_eq!(after.to_register(broker, local).len(), count);
+            assert_eq!(after.to_register(broker, local).values.len(), count);
         }
     }
 }

@@ -74,6 +74,10 @@ static FAILED: Metric = Metric::gauge(
     "thalweg_journal_failed",
     "1: the journal's disk has failed, and its partitions have no leader until a restart.",
 );
+static CLEANUP_HELD: Metric = Metric::gauge(
+    "thalweg_cleanup_held",
+    "1: this reason holds back retention or compaction. 'thalweg cluster status' has the remedy.",
+);
 static OLDEST_TRANSACTION: Metric = Metric::gauge(
     "thalweg_oldest_transaction_seconds",
     "Age of the oldest transaction that is not over, of those that are coordinated here.",
@@ -186,6 +190,11 @@ impl Shard {
             .transactions
             .oldest_age(self.turn.now.wall);
         out.push(Reading::seconds(&OLDEST_TRANSACTION, oldest));
+        if self.controller.is_some() {
+            for (reason, text) in self.cleanup_holds() {
+                out.push(Reading::whole(&CLEANUP_HELD, text.is_some().into()).of("reason", reason));
+            }
+        }
         self.replicas.journal.readings(out);
         self.cluster_readings(out);
     }

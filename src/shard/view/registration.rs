@@ -17,6 +17,7 @@ impl BrokerView<'_> {
         let peer = config.peer(self.config.node);
         let (offline_shards, free_space) = cluster.storage.report();
         let broker = InForce::fixed(&self.config.broker);
+        let defaults = (self.metadata.topic_configs).to_register(broker, self.config.node);
         let facts = Arc::new(Registration {
             process: config.process,
             state: NodeState::Live,
@@ -28,11 +29,8 @@ impl BrokerView<'_> {
             level: config.metadata_version(),
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
-            cleanup_defaults: (self.registers_cleanup_defaults()).then(|| {
-                self.metadata
-                    .topic_configs
-                    .to_register(broker, self.config.node)
-            }),
+            cleanup_defaults: self.registers_cleanup_defaults().then_some(defaults.values),
+            remembered_defaults: defaults.remembered,
             cleanup_resumes_at: self.metadata.history.cleanup_resumes_at,
         });
         Some(Command::EnrollNode {
@@ -51,11 +49,13 @@ impl BrokerView<'_> {
             return false;
         };
         let (offline_shards, free_space) = cluster.storage.report();
+        let is_upgraded = image.is_some_and(|it| it.supports(MetadataVersion::FaultModel));
         // A controller running an older release does not record the metadata version.
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
             && member.level == cluster.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(cluster.peers.config())
             && member.cleanup_defaults.is_some() == self.registers_cleanup_defaults()
+            && member.remembered_defaults.is_some() == is_upgraded
             && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Node, Status};
+use super::{Node, Status, holds};
 use crate::{Client, Connector, NodeNumbers};
 use thalweg_base::roles::Role;
 
@@ -27,11 +27,15 @@ impl Status {
         nodes.filter(|it| it.is_up && it.role != Role::Controller && it.copies.is_none())
     }
 
-    /// Queries those brokers, all at once.
+    /// Queries those brokers for their copies and their holds on cleanup, all at once.
     pub fn count_copies(mut self, connector: &Connector) -> Self {
         let nodes = self.uncounted().map(|it| (it.address.clone(), it.id));
-        for (id, count) in connector.query_each(nodes, TIMEOUT, |mut it| count(&mut it)) {
-            (self.nodes.entry(id)).and_modify(|it| it.copies = Some(count));
+        let query = |mut client| Some((count(&mut client)?, holds::query(&mut client)));
+        for (id, (count, holds)) in connector.query_each(nodes, TIMEOUT, query) {
+            if let Some(node) = self.nodes.get_mut(&id) {
+                node.copies = Some(count);
+                node.holds = holds;
+            }
         }
         self
     }
@@ -50,7 +54,8 @@ impl Status {
         if !unknown.is_empty() {
             writeln!(
                 f,
-                "These nodes did not answer whether they have records set aside: {unknown}."
+                "These nodes did not answer whether they have records set aside: {unknown}. Their \
+                 holds on cleanup are unknown too."
             )?;
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 mod copies;
 mod health;
+mod holds;
 mod moves;
 mod progress;
 mod racks;
@@ -51,6 +52,7 @@ impl Admin {
             && status.numbers == NodeNumbers::OfThalweg
         {
             node.copies = copies::count(&mut client);
+            node.holds = holds::query(&mut client);
         }
         Ok(status)
     }
@@ -136,6 +138,8 @@ struct Node {
     missing_since: Option<i64>,
     /// The number of copies that the node has set aside, if it has answered.
     copies: Option<usize>,
+    /// What holds back cleanup on the node, if it has answered.
+    holds: Option<holds::Holds>,
     leads: usize,
     replicas: usize,
     in_sync: usize,
@@ -162,6 +166,7 @@ impl Node {
             "in_sync": self.in_sync,
             "needed_by": self.needed_by,
             "set_aside_copies": self.copies,
+            "cleanup_holds": self.holds,
         })
     }
 
@@ -518,6 +523,7 @@ impl std::fmt::Display for Status {
             write!(f, "{}{}", self.named, self.moves)?;
         }
         self.write_copies(f)?;
+        self.write_holds(f)?;
         self.write_remedies(f)?;
         let may_stop = self.numbers.join(self.may_stop(), ", ");
         if may_stop.is_empty() {

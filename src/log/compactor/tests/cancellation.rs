@@ -77,7 +77,7 @@ fn a_former_replica_is_not_compacted_until_it_returns() {
 }
 
 #[test]
-fn a_suspended_compactor_starts_no_round_until_it_is_polled() {
+fn a_pause_starts_no_round_that_was_already_due() {
     let mut log = Compacted::new(&[]);
     log.fill(300);
     let World {
@@ -90,9 +90,28 @@ fn a_suspended_compactor_starts_no_round_until_it_is_polled() {
     log.compactor.poll(partitions, journal, time);
     log.compactor.made_progress = true;
 
-    log.compactor.suspend();
+    partitions.pause_end = Some(WallMs(BEGIN_MS));
 
     (log.compactor).begin(partitions, journal, time, &|_| true, CAPACITY);
     assert_eq!(log.compactor.current(), None);
+    log.world.partitions.pause_end = None;
     assert!(log.compact_and_check().0 > 0);
+}
+
+#[test]
+fn a_transaction_is_a_hold_only_while_it_has_long_been_open() {
+    let mut log = Compacted::new(&[]);
+    log.write(BatchBuilder::new().producer(1, 0, 0).transactional(), &[1]);
+    let holds_after = |log: &mut Compacted, hours| {
+        log.compact(hours);
+        Vec::from_iter(log.world.partitions.compaction_holds())
+    };
+
+    assert_eq!(holds_after(&mut log, 0), []);
+    assert_eq!(
+        holds_after(&mut log, 1),
+        [crate::CompactionHold::OpenTransaction]
+    );
+    log.end_transaction(1, true);
+    assert_eq!(holds_after(&mut log, 2), []);
 }

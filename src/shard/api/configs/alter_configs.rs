@@ -18,7 +18,7 @@ use thalweg_admin::alteration::{Alterable, edits, replacement};
 use thalweg_admin::loggers::{LoggerEdit, logger_edits};
 use thalweg_admin::{AdminError, ResourceKind};
 use thalweg_base::Quoted;
-use thalweg_cluster::{Command, Metadata};
+use thalweg_cluster::{Command, Metadata, MetadataVersion};
 use thalweg_wire::messages::alter_configs_response::AlterConfigsResourceResponse;
 use thalweg_wire::messages::incremental_alter_configs_response as edited;
 use thalweg_wire::messages::{
@@ -53,7 +53,7 @@ impl Shard {
         let Some(image) = self.metadata.image() else {
             return self.send_frame(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = alterable(&self.config, image);
+        let alterable = alterable(self, image);
         let alterations = request.resources.into_iter().map(|resource| {
             let command = replacement(&resource, alterable).map(Alteration::Command);
             (resource.resource_type, resource.resource_name, command)
@@ -70,7 +70,7 @@ impl Shard {
         let Some(image) = self.metadata.image() else {
             return self.send_frame(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = alterable(&self.config, image);
+        let alterable = alterable(self, image);
         let alterations = request.resources.into_iter().map(|resource| {
             let alteration = if resource.resource_type == ResourceKind::BrokerLogger as i8 {
                 let loggers = self.config.loggers.get();
@@ -129,11 +129,14 @@ impl Shard {
     }
 }
 
-fn alterable<'a>(config: &'a ShardConfig, image: &'a Metadata) -> Alterable<'a> {
+fn alterable<'a>(shard: &'a Shard, image: &'a Metadata) -> Alterable<'a> {
+    // An earlier release would drop the end of a topic's pause from its copy of the metadata.
+    let is_upgraded = shard.cluster.is_none() || image.supports(MetadataVersion::FaultModel);
     Alterable {
         known: image,
-        site: config.site(),
-        fixed: &config.broker,
+        site: shard.config.site(),
+        fixed: &shard.config.broker,
+        pause_end: shard.cleanup_pause_end().filter(|_| is_upgraded),
     }
 }
 

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::api::fields::all_operations;
+use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_access::acl::ResourceType;
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
-use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, WITH_CONTROLLERS};
+use thalweg_wire::codes::{BROKER_ONLY, CLEANUP_HOLDS, CONTROLLER_ONLY, WITH_CONTROLLERS};
 use thalweg_wire::codes::{CORDONED, DISK_FULL, METADATA_STALLED, SHARD_COUNT};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
@@ -23,10 +24,28 @@ use thalweg_wire::{ErrorCode, StrBytes};
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub fn describe_cluster(
+impl Shard {
+    /// Responds with the nodes, and with what only this node knows.
+    pub(in crate::api) fn describe_cluster(
+        &mut self,
+        context: RequestContext,
+        request: DescribeClusterRequest,
+    ) {
+        let mut response = describe_nodes(&self.view(), context, &request);
+        if request.unknown_tagged_fields.contains_key(&CLEANUP_HOLDS) {
+            let mut holds = BTreeMap::from(self.cleanup_holds());
+            holds.retain(|_, text| text.is_some());
+            let json = serde_json::json!(holds).to_string();
+            (response.unknown_tagged_fields).insert(CLEANUP_HOLDS, json.into());
+        }
+        self.respond(context, &response);
+    }
+}
+
+fn describe_nodes(
     view: &BrokerView<'_>,
     context: RequestContext,
-    request: DescribeClusterRequest,
+    request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let id = view.config.node.broker_id();
     let mut response = DescribeClusterResponse::default().with_controller_id((-1).into());

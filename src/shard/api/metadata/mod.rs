@@ -11,7 +11,6 @@ pub mod held;
 pub mod members;
 pub mod removal_check;
 
-pub use describe_cluster::describe_cluster;
 pub use describe_quorum::describe_quorum;
 pub use describe_topic_partitions::describe_topic_partitions;
 

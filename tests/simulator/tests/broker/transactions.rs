@@ -485,8 +485,5 @@ fn a_transactional_id_that_could_not_be_read_is_not_compacted_away() {
     broker.advance(Span::seconds(40));
     let socket = flip_a_bit(&mut broker);
 
-    assert!(
-        init(&mut broker, socket, &idle_id) > 0,
-        "its epoch is known"
-    );
+    assert_eq!(init(&mut broker, socket, &idle_id), 1, "its epoch is known");
 }

@@ -7,8 +7,19 @@ use simulator::broker::{batch_of, produce_of};
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::{MetadataVersion, Recovery};
 use thalweg_shard::testing::{OlderRelease, Overrides};
+use thalweg_wire::codes::CLEANUP_HOLDS;
+use thalweg_wire::messages::DescribeClusterRequest;
 
 const KEY: &str = "log.retention.ms";
+
+/// Returns the reasons for which a node reports that its cleanup is held back.
+pub fn holds(cluster: &mut Cluster, node: usize) -> Vec<String> {
+    let tags = [(CLEANUP_HOLDS, Default::default())].into();
+    let request = DescribeClusterRequest::default().with_unknown_tagged_fields(tags);
+    let json = &cluster.call(node, &request, 1).unknown_tagged_fields[&CLEANUP_HOLDS];
+    let holds: serde_json::Map<_, _> = serde_json::from_slice(json).expect("an object");
+    holds.keys().cloned().collect()
+}
 
 /// Starts brokers that keep everything, except for the last. Each leads a partition with a record.
 fn with_one_short_retention() -> Cluster {
@@ -166,19 +177,71 @@ fn a_recovery_leaves_time_to_repeat_a_lost_change_of_the_retention() {
 }
 
 #[test]
-fn the_broker_that_keeps_the_most_is_not_removed_before_the_others_agree() {
+fn the_broker_that_keeps_the_most_can_be_removed() {
     let mut cluster = Cluster::down(6_741, 1);
     cluster.node_configs.push((NODES - 1, KEY, "-1"));
     (0..NODES).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
     cluster.advance(Span::seconds(5));
 
-    let (code, message) = cluster.unregister(0, NODES - 1);
-
-    assert!(code != 0 && message.contains(KEY), "{code}: {message}");
-    let edit = edit_of(BROKER, "", &[(KEY, SET, Some("-1"))]);
-    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
     assert_eq!(cluster.unregister(0, NODES - 1).0, 0);
+}
+
+#[test]
+fn a_dead_broker_does_not_hold_back_a_shorter_default() {
+    let mut cluster = with_one_short_retention();
+    cluster.kill(0);
+    cluster.node_configs.push((0, KEY, "1000"));
+    cluster.boot(0);
+    cluster.until_healthy();
+    assert_eq!(holds(&mut cluster, 0), ["differing_defaults"]);
+
+    cluster.kill(1);
+
+    assert_eq!(kept(&mut cluster), 0);
+    assert_eq!(holds(&mut cluster, 0), ["missing_replica"]);
+}
+
+#[test]
+fn a_clock_jump_and_a_lost_quorum_are_reported_as_holds() {
+    let mut cluster = Cluster::formed(6_745);
+    cluster.advance(Span::seconds(20));
+    assert_eq!(holds(&mut cluster, 0), [""; 0]);
+
+    (1..NODES).for_each(|node| cluster.kill(node));
+    cluster.net.world(0).jump_wall_clock(86_400_000);
+    cluster.advance(Span::seconds(12));
+
+    assert_eq!(
+        holds(&mut cluster, 0),
+        ["clock_jump", "unconfirmed_metadata"]
+    );
+}
+
+#[test]
+fn limits_by_time_and_by_size_on_different_brokers_delete_what_exceeds_both() {
+    for (ms, bytes, is_kept) in [
+        ("1000", "1", false),
+        ("9000000", "1", true),
+        ("1000", "900000000", true),
+    ] {
+        let mut cluster = Cluster::down(6_744, 1);
+        cluster.node_configs.extend([(0, KEY, ms), (1, KEY, ms)]);
+        cluster
+            .node_configs
+            .extend([(2, KEY, "-1"), (2, "log.retention.bytes", bytes)]);
+        let interval = ("log.retention.check.interval.ms", "1000".to_owned());
+        cluster.broker_configs.push(interval);
+        (0..NODES).for_each(|node| cluster.boot(node));
+        cluster.until_healthy();
+        cluster.create_topic(0, TOPIC, 1);
+
+        for _ in 0..cluster.journal.segment_bytes.0 / 10_000 {
+            cluster.produce(&"x".repeat(30_000));
+        }
+
+        assert_eq!(keeps_first_record(&mut cluster, 0), is_kept, "{ms} {bytes}");
+    }
 }
 
 #[test]
@@ -210,19 +273,20 @@ fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
 }
 
 #[test]
-fn a_longer_default_outlasts_new_disks_of_brokers_that_omit_it() {
+fn a_removed_key_returns_to_its_default() {
     let mut cluster = with_one_short_retention();
     cluster.broker_configs.retain(|(key, _)| *key != KEY);
+    cluster.node_configs.clear();
 
-    cluster.kill(1);
-    cluster.wipe(1);
-    cluster.boot(1);
-    cluster.until_healthy();
+    for node in 0..NODES {
+        cluster.kill(node);
+        cluster.boot(node);
+        cluster.until_healthy();
+    }
 
     let known = cluster.metadata(0).expect("it is up");
     let all = known.registrations().flat_map(|it| &it.cleanup_defaults);
-    let unlimited = all.filter(|it| it["retention.ms"] == "-1");
-    assert_eq!(unlimited.count(), NODES - 1);
+    assert_eq!(all.filter(|it| it.is_empty()).count(), NODES);
 }
 
 #[test]

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::Cluster;
+use super::cleanup_defaults::holds;
 use super::operator_elections::init_producer;
 use super::scripted::TOPIC;
 use simulator::broker::configs::{self, SET, edit_of};
-use simulator::broker::{batch_of, create_topic_request, produce_of, transactions};
+use simulator::broker::{batch_of, create_topic_request, produce_of};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Recovery;
 use thalweg_journal::StreamId;
 use thalweg_runtime::sim::SimDisk;
 use thalweg_shard::testing::EXIT_STORAGE;
 use thalweg_txn::TRANSACTIONS_TOPIC;
-use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::InitProducerIdRequest;
 
 const SECOND: ShardId = ShardId(1);
@@ -121,6 +121,36 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
 }
 
 #[test]
+fn setting_a_topics_retention_ends_its_pause_also_after_a_restart() {
+    for has_peer_port in [false, true] {
+        let (mut cluster, stream) = restored_to_a_short_retention(has_peer_port);
+        cluster.accepts_metadata = Some(true);
+        assert!(starts(&mut cluster, 0, has_peer_port));
+        cluster.accepts_metadata = None;
+        cluster.create_topic(0, "other", 1);
+
+        for (topic, key, is_kept) in [
+            ("other", "retention.ms", true),
+            (TOPIC, "max.message.bytes", true),
+            (TOPIC, "retention.ms", false),
+        ] {
+            let edit = edit_of(configs::TOPIC, topic, &[(key, SET, Some("1000"))]);
+            assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+            cluster.kill(0);
+            assert!(starts(&mut cluster, 0, has_peer_port));
+            cluster.advance(Span::seconds(30));
+
+            assert_eq!(
+                has_records(&mut cluster, 0, stream),
+                is_kept,
+                "{topic} {key}"
+            );
+            assert_eq!(holds(&mut cluster, 0), ["recovery_pause"]);
+        }
+    }
+}
+
+#[test]
 fn a_wrong_clock_does_not_end_the_pause() {
     const DAY_MS: i64 = 86_400_000;
     for (before, during, restarts) in [
@@ -207,7 +237,7 @@ fn the_pause_outlasts_the_disk_of_the_recovered_node() {
     cluster.recovery = Some((0, order));
     (0..3).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
-    let short = edit_of(configs::TOPIC, TOPIC, &[("retention.ms", SET, Some("1"))]);
+    let short = edit_of(configs::BROKER, "", &[("log.retention.ms", SET, Some("1"))]);
     assert_eq!(cluster.call(0, &short, 1).responses[0].error_code, 0);
     cluster.advance(Span::seconds(10));
 
@@ -336,7 +366,7 @@ fn a_coordinator_on_a_damaged_or_restored_shard_repeats_no_producer_epoch() {
         assert!(starts(&mut cluster, 0, false));
         let (same_id, epoch) = init_producer(&mut cluster, 0);
         assert_eq!(same_id, id);
-        assert!((1..=1_024).contains(&epoch), "{epoch}");
+        assert_eq!(epoch, 1);
         write(&mut cluster, 0, TOPIC);
         cluster.kill(0);
 
@@ -351,43 +381,4 @@ fn a_coordinator_on_a_damaged_or_restored_shard_repeats_no_producer_epoch() {
         let (new_id, _) = init_producer(&mut cluster, 0);
         assert_ne!(new_id, id, "{shard:?} {is_damaged}");
     }
-}
-
-#[test]
-fn a_coordinator_that_is_restored_unnoticed_repeats_no_epoch_of_an_open_transaction() {
-    for is_restored in [true, false] {
-        let mut cluster = single_node(6_740);
-        cluster.create_topic(0, TOPIC, 3);
-        cluster.create_topic(0, TRANSACTIONS_TOPIC, 1);
-        assert_eq!(cluster.place(TRANSACTIONS_TOPIC, 0).shard, SECOND);
-        assert_eq!(cluster.place(TOPIC, 0).shard, ShardId::ZERO);
-        init_producer(&mut cluster, 0);
-        cluster.advance(Span::millis(100));
-        let snapshot = cluster.net.world(0).disk(SECOND).clone();
-        let first = init_producer(&mut cluster, 0);
-        assert_eq!(write_in_transaction(&mut cluster, first), 0);
-        cluster.kill(0);
-
-        if is_restored {
-            replace(&mut cluster, (0, SECOND), snapshot);
-        }
-        assert!(starts(&mut cluster, 0, false));
-        cluster.kill(0);
-        assert!(starts(&mut cluster, 0, false));
-
-        let second = init_producer(&mut cluster, 0);
-        assert_ne!(write_in_transaction(&mut cluster, second), 0);
-        assert_eq!(second.0 != first.0, is_restored);
-    }
-}
-
-/// Writes a producer's first batch to partition 0, and returns its offset.
-fn write_in_transaction(cluster: &mut Cluster, (id, epoch): (i64, i16)) -> i64 {
-    let batch = BatchBuilder::new().producer(id, epoch, 0).transactional();
-    let batch = batch.value(1_760_000_000_000, b"a record").build();
-    let request = produce_of(TOPIC, 0, -1, batch).with_transactional_id(Some(transactions::id()));
-    let response = cluster.call(0, &request, 12);
-    let partition = &response.responses[0].partition_responses[0];
-    assert_eq!(partition.error_code, 0);
-    partition.base_offset
 }

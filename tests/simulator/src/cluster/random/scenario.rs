@@ -224,7 +224,9 @@ impl Scenario {
         // The operator has given one broker a retention that the others do not have. At the
         // metadata version of the last release, that broker applies it, as a Kafka broker does.
         let shares_defaults = self.controllers == 0 && !self.has(Feature::LastRelease);
-        if shares_defaults && stream(self.seed, "retention").one_in(3) {
+        // Of two brokers, it applies its own while the other is fenced.
+        let has_two_others = self.nodes() > 2 && !self.has(Feature::ShrinkToTwo);
+        if shares_defaults && has_two_others && stream(self.seed, "retention").one_in(3) {
             let keys = ["log.retention.ms", "log.retention.bytes"];
             cluster.node_configs.extend(keys.map(|key| (1, key, "1")));
         }

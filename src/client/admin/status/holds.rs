@@ -1,0 +1,36 @@
+//! What holds back retention or compaction. Only each node knows its own holds.
+//!
+//! A hold is no health problem: a rolling restart that changes a default must not wait for its end.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::Status;
+use crate::Client;
+use thalweg_wire::codes::CLEANUP_HOLDS;
+
+/// The description of each hold, by its reason.
+pub(super) type Holds = BTreeMap<String, String>;
+
+/// Returns the holds of the client's node, or `None` if it does not report them.
+pub(super) fn query(client: &mut Client) -> Option<Holds> {
+    let response = client.describe_cluster(&[CLEANUP_HOLDS]).ok()?;
+    serde_json::from_slice(response.unknown_tagged_fields.get(&CLEANUP_HOLDS)?).ok()
+}
+
+impl Status {
+    pub(super) fn write_holds(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut nodes_by_text = BTreeMap::<&str, Vec<i32>>::new();
+        for node in self.nodes.values() {
+            for text in node.holds.iter().flat_map(Holds::values) {
+                nodes_by_text.entry(text).or_default().push(node.id);
+            }
+        }
+        for (text, nodes) in nodes_by_text {
+            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+            let nodes = self.numbers.join(nodes, ", ");
+            writeln!(f, "Cleanup is held back on {noun} {nodes}. {text}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! Records what keeps single partitions from being compacted, for the cluster's status.
+
+use std::collections::BTreeSet;
+
+use super::partitions::Partitions;
+use thalweg_journal::StreamId;
+
+/// A reason why a partition is not compacted as its config says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CompactionHold {
+    /// A transaction has been open for longer than the default `transaction.max.timeout.ms`.
+    OpenTransaction,
+    /// Damaged records wait for their repair.
+    Damage,
+    /// The last round could not decompress a batch.
+    LargeBatch,
+}
+
+pub(super) type CompactionHolds = BTreeSet<(StreamId, CompactionHold)>;
+
+/// The age from which a transaction is a `CompactionHold`.
+pub(super) const OPEN_TRANSACTION_MS_MAX: i64 = 900_000;
+
+pub(super) fn note(holds: &mut CompactionHolds, hold: (StreamId, CompactionHold), applies: bool) {
+    if applies {
+        holds.insert(hold);
+    } else {
+        holds.remove(&hold);
+    }
+}
+
+impl Partitions {
+    /// Returns the holds that the last scan or round of any partition has found.
+    pub fn compaction_holds(&mut self) -> BTreeSet<CompactionHold> {
+        let mut holds = std::mem::take(&mut self.compaction_holds);
+        holds.retain(|(stream, _)| {
+            self.compacted.contains_key(stream) && self.find_to_compact(*stream).is_some()
+        });
+        self.compaction_holds = holds;
+        self.compaction_holds.iter().map(|it| it.1).collect()
+    }
+}
