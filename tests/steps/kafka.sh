@@ -3,6 +3,7 @@
 
 step differential       ci        150 alone  java 'every difference in the responses is a listed one'
 step differential_three rotating  180 alone  java 'the same with three nodes of each'
+step differential_restarts rotating 40 alone python,java 'removed keys and old producers are treated as in Kafka'
 step decisions          rotating  120 alone  java 'logins and ACLs are decided as Kafka decides them'
 step rights             ci         40 alone  java 'each request type needs the ACLs that it needs in Kafka'
 step rights_whole       long      600 alone  java 'the same in every version and form, and with more users'
@@ -14,6 +15,12 @@ step beside             rotating  120 shared python,java,release 'transactions, 
 step_differential() { compare_responses 1; }
 
 step_differential_three() { compare_responses 3; }
+
+step_differential_restarts() {
+    local jars
+    jars=$("$TARGET/tests/loadgen" kafka fetch) &&
+        PATH=$CACHE/venv/bin:$PATH operate differential_restarts "$jars"
+}
 
 compare_responses() { # the number of nodes of each
     "$TARGET/tests/differential" --nodes "$1" --thalweg "$TARGET/tests/thalweg" \

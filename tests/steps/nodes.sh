@@ -4,6 +4,8 @@
 step cluster          ci       180 alone  root,python,java,go 'three nodes lose nothing under each fault'
 step cluster_variants rotating 240 alone  root,python,java,go 'the same with two shards, relaxed topics and transactions'
 step last_copy        default   90 shared python3 "an operator's mistakes destroy no last copy of a record"
+step kept_guards      ci        40 shared python3 'an upgrade keeps remembered defaults, set-aside copies and quarantined files'
+step ordinary_week    ci        40 shared python3 'ordinary operations under load leave nothing for the operator'
 step moves            rotating  90 alone  python,java 'replicas move under load and kills, and lose nothing'
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
@@ -43,8 +45,15 @@ try_relayed_nodes() { # the broker
     return 1
 }
 
-step_last_copy() {
-    timeout -k 9 300 python3 -B tests/nodes/last_copy.py "$TARGET/tests/thalweg" "$SCRATCH" && return
+step_last_copy() { operate last_copy; }
+
+step_kept_guards() { operate kept_guards; }
+
+step_ordinary_week() { operate ordinary_week; }
+
+operate() { # the script, and more arguments
+    timeout -k 9 300 python3 -B "tests/nodes/$1.py" "$TARGET/tests/thalweg" "$SCRATCH" "${@:2}" &&
+        return
     log_ends "$SCRATCH"/*/*.log
     return 1
 }

@@ -88,7 +88,7 @@ class Cluster:
         return wait_for(what, condition, check=self.assert_alive, describe=describe)
 
     def attempt(self, *words: object, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        servers = ",".join(self.addresses[node] for node in self.processes)
+        servers = ",".join(self.addresses[node] for node in list(self.processes))
         line = [self.thalweg, *map(str, words), "--bootstrap-server", servers]
         return subprocess.run(line, input=stdin, capture_output=True, text=True, check=False,
                               timeout=TIMEOUT_S)
