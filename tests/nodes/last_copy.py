@@ -177,6 +177,21 @@ def commands_that_share_a_quota(cluster):
     # The restores have used up this lower quota on one replica.
     cluster.limit_consumers(330_000)
     cluster.run("cluster", "verify")
+    delete_by_topic(cluster, copy)
+
+
+def delete_by_topic(cluster, copy):
+    delete = ("cluster", "set-aside", "delete", "--topic")
+    assert cluster.json(*delete, "another", "--execute")["copies"] == []
+    assert cluster.json(*delete, TOPIC) == {"executed": False, "copies": [copy]}
+    assert cluster.attempt(*delete, TOPIC, copy["copy"], "--execute").returncode == 2
+    assert cluster.copies() == [copy]
+    assert cluster.json(*delete, TOPIC, "--execute") == {"executed": True, "copies": [copy]}
+    assert cluster.copies() == []
+
+    cluster.end([3], signal.SIGTERM)
+    partial = cluster.attempt(*delete, TOPIC, "--execute")
+    assert partial.returncode == 75 and "node 3 could not" in partial.stderr, partial
 
 
 def start_without_the_disk(cluster):

@@ -42,8 +42,11 @@ pub enum SetAside {
     #[command(after_help = "Example:\n  thalweg cluster set-aside delete 2.0.1 --execute")]
     Delete {
         /// The copies, as 'list' shows them.
-        #[arg(required = true, value_name = "COPY", value_parser = parse_name)]
+        #[arg(required_unless_present = "topic", value_name = "COPY", value_parser = parse_name)]
         copies: Vec<CopyName>,
+        /// Delete all copies of this topic instead. Exits with 75 if a node could not be queried.
+        #[arg(long, conflicts_with = "copies")]
+        topic: Option<String>,
         /// Delete them. Records that were not restored are permanently lost.
         #[arg(long)]
         execute: bool,
@@ -81,6 +84,8 @@ fn parse_name(text: &str) -> Result<CopyName, String> {
 
 /// A copy and the node that has it.
 type Found = (NodeId, ListedCopy);
+/// A node and the reason why it could not be queried.
+type Unknown = (NodeId, String);
 
 pub fn run(command: &SetAside, connector: &Connector) -> Result<u8, Failure> {
     match command {
@@ -92,13 +97,21 @@ pub fn run(command: &SetAside, connector: &Connector) -> Result<u8, Failure> {
         }
         SetAside::Delete {
             copies,
+            topic,
             execute,
             broker,
-        } => delete(copies, *execute, broker, connector),
+        } => delete(
+            copies.clone(),
+            topic.as_deref(),
+            *execute,
+            broker,
+            connector,
+        ),
     }
 }
 
-fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
+/// Returns the copies of all nodes, and the nodes that could not be queried.
+fn find_all(broker: &Broker, connector: &Connector) -> Result<(Vec<Found>, Vec<Unknown>), Failure> {
     let cluster = broker.connect(connector)?.describe_cluster(&[])?;
     let brokers = cluster.brokers.iter();
     let nodes =
@@ -114,6 +127,11 @@ fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
             Err(failure) => unknown.push((node, failure.message)),
         }
     }
+    Ok((found, unknown))
+}
+
+fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
+    let (found, unknown) = find_all(broker, connector)?;
     match broker.output {
         Output::Text if found.is_empty() && unknown.is_empty() => {
             print_line("No records are set aside.")?
@@ -134,20 +152,30 @@ fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
     Ok(if unknown.is_empty() { 0 } else { TRY_AGAIN })
 }
 
-/// Deletes the copies, once all of them are known to exist.
+/// Deletes the named copies or those of a topic, once all of them are known to exist.
 fn delete(
-    names: &[CopyName],
+    mut names: Vec<CopyName>,
+    topic: Option<&str>,
     execute: bool,
     broker: &Broker,
     connector: &Connector,
 ) -> Result<u8, Failure> {
+    let mut exit_code = 0;
+    if let Some(topic) = topic {
+        let (all, unknown) = find_all(broker, connector)?;
+        names.extend(all.iter().filter(|it| it.1.topic == topic).map(name_of));
+        for (node, why) in unknown {
+            eprintln!("thalweg: node {} could not be queried: {why}", node.0);
+            exit_code = TRY_AGAIN;
+        }
+    }
     let (mut nodes, mut found) = (BTreeMap::new(), Vec::new());
     for name in names {
         if let Entry::Vacant(entry) = nodes.entry(name.node) {
             let mut client = connect(broker, connector, name.node)?;
             entry.insert((copies_of(&mut client)?, client));
         }
-        let copy = (name.node, select(&nodes[&name.node].0, *name)?);
+        let copy = (name.node, select(&nodes[&name.node].0, name)?);
         if !found.contains(&copy) {
             found.push(copy);
         }
@@ -158,10 +186,13 @@ fn delete(
     }
     let json = json!({ "executed": execute, "copies": Vec::from_iter(found.iter().map(to_json)) });
     broker.print(deletion_text(&found, execute), json)?;
-    Ok(0)
+    Ok(exit_code)
 }
 
 fn deletion_text(found: &[Found], is_executed: bool) -> String {
+    if found.is_empty() {
+        return "No copy of this topic was found.".to_owned();
+    }
     let heading = match is_executed {
         true => "Deleted",
         false => "With --execute, these records would be deleted for good",
@@ -199,9 +230,9 @@ fn select(copies: &[ListedCopy], name: CopyName) -> Result<ListedCopy, Failure> 
     })
 }
 
-fn name_of((node, copy): &Found) -> String {
+fn name_of((node, copy): &Found) -> CopyName {
     let (node, address) = (*node, copy.address);
-    CopyName { node, address }.to_string()
+    CopyName { node, address }
 }
 
 fn table(found: &[Found]) -> Table {
@@ -209,7 +240,7 @@ fn table(found: &[Found]) -> Table {
     for one in found {
         let copy = &one.1;
         table.row(vec![
-            name_of(one),
+            name_of(one).to_string(),
             shown(&copy.topic).into_owned(),
             copy.partition.to_string(),
             match copy.start_offset < copy.end_offset {
@@ -229,7 +260,7 @@ fn table(found: &[Found]) -> Table {
 fn to_json(one: &Found) -> Value {
     let (node, copy) = one;
     json!({
-        "copy": name_of(one),
+        "copy": name_of(one).to_string(),
         "broker": node.broker_id(),
         "topic": copy.topic,
         "partition": copy.partition,
