@@ -206,10 +206,9 @@ impl ReplicaSet {
     /// Installs `leader` for `epoch`. ELR members with the same log start and end join the ISR with
     /// it, because with a min ISR of one they would otherwise lose their eligibility.
     pub(super) fn install_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) {
-        // A restart may have lost the page cache, or hidden a rollback to after the last
-        // `FlushMark`. The replicas that would show this may be down, or may have moved away.
+        // A restart may have lost the page cache.
         let may_have_lost = self.candidates.restarted.contains(&leader)
-            && (self.is_relaxed || !is_planted("a restarted leader has all records"));
+            && (self.is_relaxed || is_planted("a restart counts as unclean"));
         self.had_unclean_election |= !self.may_lead(leader);
         if !self.may_lead(leader) || may_have_lost {
             self.unclean_epoch = Some(epoch);

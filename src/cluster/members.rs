@@ -306,6 +306,7 @@ impl Metadata {
         let epoch = self.next_epoch();
         let can_compare = self.supports(MetadataVersion::Repair);
         let has_details = self.supports(MetadataVersion::LastCopy);
+        let doubts_restarts = !self.supports(MetadataVersion::FaultModel);
         let mut sets = Vec::new();
         for before in self.sets() {
             let mut set = ReplicaSet::clone(before);
@@ -323,8 +324,12 @@ impl Metadata {
             set.drop_stale_reports(partitions, &is_live);
             change(&mut set);
             set.drop_stale_reports(partitions, &is_live);
+            let restarted = [&before.candidates.restarted[..], &set.candidates.restarted].concat();
             if set.leader.is_none() {
                 set.elect(epoch, &is_live);
+            }
+            if doubts_restarts && set.leader.is_some_and(|it| restarted.contains(&it)) {
+                set.unclean_epoch = Some(epoch);
             }
             if set != **before {
                 set.version += 1;

@@ -155,9 +155,8 @@ impl Metadata {
         };
         let nodes = vec![founder];
         let mut set = ReplicaSet::new(SetId(0), location.shard, nodes, kind, self.leader_epoch);
-        // The founder leads after each of its starts, although its disk may have been rolled back.
-        // It may be down or starting, so that `leader_epoch` is still that of the missing records.
-        set.unclean_epoch = Some(self.next_epoch());
+        set.unclean_epoch =
+            (!self.supports(MetadataVersion::FaultModel)).then(|| self.next_epoch());
         let member = self.member(founder);
         if member.is_none_or(|member| member.state == NodeState::Gone) {
             set.leader = None;
@@ -236,6 +235,7 @@ impl Metadata {
                 && set.joining == wanted.joining
                 && set.moving == wanted.moving
                 && set.had_unclean_election == wanted.had_unclean_election
+                && set.unclean_epoch.is_some() == wanted.unclean_epoch.is_some()
                 && are_same(&set.in_sync, &wanted.in_sync)
                 && are_same(&set.eligible, &wanted.eligible)
                 && are_same(&set.candidates.restarted, &wanted.candidates.restarted)

@@ -62,8 +62,8 @@ pub struct ReplicaSet {
     /// Replicas set older records aside before they remove them. Older releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// Whether a leader has ever come from outside the ISR and ELR, or from a recovery. A restart
-    /// does not count, unlike for `unclean_epoch`. Older releases ignore this field.
+    /// Whether a leader has ever come from outside the ISR and ELR, or from a recovery. A gap or
+    /// a lost page cache does not count, unlike for `unclean_epoch`. Older releases ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_unclean_election: bool,
     /// The ISR: replicas that have all committed records, and that the high watermark waits for.

@@ -62,6 +62,7 @@ impl Metadata {
     /// catch up on the newly replicated partitions before they rejoin.
     pub(super) fn reset_isr_to_leader(&mut self, topic: &Topic) {
         self.highest_epoch = self.next_epoch();
+        let doubts_founder = !self.supports(MetadataVersion::FaultModel);
         for id in topic.runs.iter().flat_map(|run| &run.sets) {
             if let Some(set) = self.members.sets.get_mut(id)
                 && set.epoch < self.highest_epoch
@@ -71,8 +72,9 @@ impl Metadata {
                 set.eligible.clear();
                 set.clear_candidates();
                 set.epoch = self.highest_epoch;
-                // The founder may be running on a backup, or without its disk.
-                set.unclean_epoch = Some(set.epoch);
+                if doubts_founder || self.members.lost.contains(&set.shard) {
+                    set.unclean_epoch = Some(set.epoch);
+                }
                 set.version += 1;
             }
         }

@@ -222,7 +222,7 @@ impl Metadata {
             }
             let before = self.effective_set(*location).ok_or(Refusal::Outdated)?;
             let mut after = with_shard(before, what.node, what.to);
-            if location.set.is_none() {
+            if location.set.is_none() && after.unclean_epoch.is_some() {
                 // The founder has proposed this, so its start has begun the present epoch.
                 after.unclean_epoch = Some(self.leader_epoch);
             }

@@ -137,8 +137,8 @@ mod tests {
         assert_eq!(found, wanted);
     }
 
-    /// Returns a cluster with a topic that only the founder has, and the epoch of its records.
-    fn with_unreplicated_topic() -> (World, LeaderEpoch) {
+    /// Returns a cluster with a topic that only the founder has.
+    fn with_unreplicated_topic(version: MetadataVersion) -> World {
         let mut world = World::new(3, 1);
         world.apply(&Command::CreateTopic {
             name: "t".into(),
@@ -147,38 +147,32 @@ mod tests {
             placement: Placement::Spread,
             configs: Default::default(),
         });
-        let after = world.metadata.highest_epoch;
-        world.apply(&Command::ElectLeaders { after });
-        let epoch = world.metadata.leader_epoch;
-        (world, epoch)
+        world.fence(&[NodeId(3)]);
+        world.start_with(NodeId(3), |it| it.level = version.level());
+        world.create("other", 1, Replicas::Factor(3), 2);
+        world
     }
 
     #[test]
-    fn the_first_reassignment_of_a_founders_partition_counts_as_an_unclean_election() {
-        for fenced in [&[][..], &[NodeId(1)]] {
-            let (mut world, written) = with_unreplicated_topic();
-            world.fence(fenced);
-
-            world.apply(&Command::Reassign {
-                id: world.id("t"),
+    fn the_first_replication_of_a_founders_topic_is_unclean_only_beside_an_older_node() {
+        for version in [MetadataVersion::Mirror, MetadataVersion::FaultModel] {
+            let id = with_unreplicated_topic(version).id("t");
+            let reassign = Command::Reassign {
+                id,
                 first: 0,
                 replicas: vec![Some(vec![NodeId(2)])],
                 kind: kind(1),
-            });
+            };
+            let (factor, kind) = (3, kind(2));
+            for command in [reassign, Command::ReplicateTopic { id, factor, kind }] {
+                let mut world = with_unreplicated_topic(version);
 
-            assert!(world.set("t", 0).unclean_epoch > Some(written));
+                world.apply(&command);
+
+                let is_unclean = world.set("t", 0).unclean_epoch.is_some();
+                assert_eq!(is_unclean, version == MetadataVersion::Mirror);
+            }
         }
-    }
-
-    #[test]
-    fn the_replication_of_a_founders_topic_counts_as_an_unclean_election() {
-        let (mut world, written) = with_unreplicated_topic();
-        world.create("other", 1, Replicas::Factor(3), 2);
-        let (id, factor, kind) = (world.id("t"), 3, kind(2));
-
-        world.apply(&Command::ReplicateTopic { id, factor, kind });
-
-        assert!(world.set("t", 0).unclean_epoch > Some(written));
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub(super) struct Compacted {
     pub is_mixed: bool,
     /// The offset below which tombstones may have been removed (`Partitions::forgotten`).
     pub forgotten: Offset,
+    /// Whether `forgotten` covers the rounds before startup. Earlier releases did not store those.
+    pub is_exact: bool,
     pub refill: Refill,
 }
 
@@ -98,10 +100,15 @@ impl Partitions {
     /// Starts or stops tracking compaction for a new or reconfigured partition.
     pub(super) fn note_compacted(&mut self, stream: StreamId) {
         let partition = self.find(stream);
-        if partition.is_some_and(|partition| partition.config.cleanup.compact) {
-            self.compacted.entry(stream).or_default();
-        } else {
-            self.end_compaction(stream);
+        let Some(&Partition { end, .. }) = partition.filter(|it| it.config.cleanup.compact) else {
+            return self.end_compaction(stream);
+        };
+        let compacted = self.compacted.entry(stream).or_default();
+        if self.damage.is_tracked && !std::mem::replace(&mut compacted.is_exact, true) {
+            let rewritten = self.damage.rewritten_at_start.get(&stream).copied();
+            let rewritten = rewritten.max(self.damage.formerly_compacted.remove(&stream));
+            let bound = rewritten.unwrap_or_default().max(compacted.until);
+            compacted.forgotten = compacted.forgotten.max(bound.min(end));
         }
     }
 
@@ -288,21 +295,13 @@ impl Partitions {
     }
 
     /// Returns the offset below which tombstones may have been removed. A replica that is behind it
-    /// must copy the whole partition again, or it could keep a deleted key forever. For rounds
-    /// before startup and copies that a stop has interrupted, only an upper bound is known.
-    pub fn forgotten(&self, journal: &Journal, stream: StreamId) -> Offset {
-        let (Some(compacted), Some(partition)) = (self.compacted.get(&stream), self.find(stream))
-        else {
-            return Offset(0);
-        };
-        let settled = Offset::from(journal.settled_end(stream));
-        let rewritten = self.damage.rewritten_at_start.get(&stream).copied();
-        let rewritten = rewritten.unwrap_or_default().max(compacted.until);
-        let before_start = partition.recovered_end.min(settled.max(rewritten));
-        compacted.forgotten.max(before_start)
+    /// must copy the whole partition again, or it could keep a deleted key forever.
+    pub fn forgotten(&self, _: &Journal, stream: StreamId) -> Offset {
+        let compacted = self.compacted.get(&stream);
+        compacted.map_or(Offset(0), |it| it.forgotten)
     }
 
-    /// Records that this replica has caught up from one that may have removed any tombstone.
+    /// Declares that the set's logs may lack any tombstone.
     pub fn filled(&mut self, set: SetId) {
         let members = self.members(set);
         let compacted = members.filter(|it| self.compacted.contains_key(&it.stream));

@@ -1,40 +1,30 @@
 //! How far a replica's compaction depends on the newer records of its log.
 //!
 //! Compaction removes a value in favour of a newer, committed one. If the next leader lacks that
-//! one, the removed value is the newest again, and the replica must fetch its whole log.
+//! one, the removed value is the newest again. Either log may lack it, because the leader's may be
+//! a partial copy. So a replica that has missed an unclean election fetches its whole log.
 
 use super::cleanable::Compacted;
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetId;
+use thalweg_base::is_planted;
 use thalweg_journal::{Journal, StreamId};
 
 impl Partitions {
     /// Returns an offset from which on no record has superseded one of this log, or `None` if the
-    /// partition is not known to have been compacted. The offset is beyond the log end if an
-    /// unclean election may have interrupted the copy of a compacted log.
+    /// partition is not known to have been compacted. The offset is beyond the log end if this
+    /// replica has missed an unclean election.
     pub fn compaction_bound(&self, stream: StreamId) -> Option<Offset> {
-        let (partition, damage) = (self.find(stream)?, &self.damage);
-        let former = damage.formerly_compacted.get(&stream).copied();
-        let Some(compacted) = self.compacted.get(&stream) else {
-            return former;
-        };
-        if compacted.refill.is_copying {
-            let is_interrupted = self.unclean_epoch(stream) > Some(self.last_common_epoch(stream));
-            return Some(partition.end.plus(is_interrupted.into()));
-        }
-        let before_start = match damage.replayed_rewrites.get(&stream) {
-            // No finished round explains these entries, so a repair may have copied them.
-            Some(end) if *end > compacted.until => Some(partition.end),
-            _ => damage.rewritten_at_start.get(&stream).copied(),
-        };
-        let before_start = before_start
-            .unwrap_or_default()
-            .min(partition.recovered_end);
-        let finished = compacted.until.max(compacted.forgotten);
-        // A running round is bounded only by the high watermark.
-        let bound = before_start.max(finished).max(partition.high_watermark);
-        Some(bound.min(partition.end))
+        let partition = self.find(stream)?;
+        let compacted = self.compacted.get(&stream);
+        let former = self.damage.formerly_compacted.get(&stream);
+        // Under an older leader, a log that is fetched again would be set aside as a whole.
+        let may_fetch = !self.has_older_nodes && !is_planted("a deposed leader's holes stay")
+            || compacted.is_some_and(|it| it.refill.is_copying);
+        let must_fetch = may_fetch && self.has_missed_election(partition);
+        let may_have_holes = compacted.is_some() || former > Some(&partition.log_start);
+        may_have_holes.then(|| partition.end.plus(must_fetch.into()))
     }
 
     /// Ends the copies in a set in which this replica is eligible to lead. A checkpoint keeps
@@ -58,9 +48,11 @@ impl Partitions {
             return;
         };
         // A checkpoint stores the bound as `forgotten`, without a first dirty offset.
-        let bound = match partition.set().is_none() && compacted.until == Offset(0) {
-            true => compacted.forgotten.min(partition.end),
-            false => partition.end,
+        let is_stored = partition.set().is_none() && compacted.until == Offset(0);
+        let bound = if is_stored && !compacted.is_exact {
+            compacted.forgotten.min(partition.end)
+        } else {
+            partition.end
         };
         if self.damage.is_tracked && bound > partition.log_start {
             self.damage.formerly_compacted.insert(stream, bound);
@@ -76,37 +68,18 @@ mod tests {
 
     const SET: SetId = SetId(1);
 
-    /// Returns a world in which `P` is compacted, and the first of its two records is committed.
-    fn follower() -> World {
+    #[test]
+    fn the_bound_exceeds_the_log_until_it_is_reconciled_and_outlives_the_cleanup_policy() {
         let mut world = World::with(&[]);
         world.append(&batch(&[1, 2])).expect("appended");
-        world.flush();
         let partitions = &mut world.partitions;
         partitions.track_damage();
         partitions.compacted.entry(P).or_default();
-        partitions.restore_high_watermarks([(P, Offset(1))].into_iter());
-        world
-    }
-
-    #[test]
-    fn the_bound_excludes_an_uncommitted_tail_and_outlives_the_cleanup_policy() {
-        let partitions = &mut follower().partitions;
         partitions.enter_set(P, SET);
-        assert_eq!(partitions.compaction_bound(P), Some(Offset(1)));
-
         partitions.end_compaction(P);
 
-        assert_eq!(partitions.compaction_bound(P), Some(Offset(2)));
-    }
-
-    #[test]
-    fn a_recovered_copy_depends_on_later_records_until_it_follows_the_elected_leader() {
-        let partitions = &mut follower().partitions;
-        partitions.compacted.entry(P).or_default().forgotten = Offset(i64::MAX);
-        partitions.enter_set(P, SET);
-
-        partitions.filled(SET);
-        partitions.note_unclean_epoch(SET, Some(LeaderEpoch(99)));
+        partitions.continue_in_epoch(SET, LeaderEpoch(99), Default::default());
+        partitions.note_unclean_epoch(SET, Some(LeaderEpoch(100)));
         assert_eq!(partitions.compaction_bound(P), Some(Offset(3)));
 
         partitions.note_reconciled(SET, LeaderEpoch(99));

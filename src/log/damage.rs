@@ -72,9 +72,7 @@ pub(super) struct Damage {
     pub failed_sources: BTreeSet<(StreamId, NodeId)>,
     /// For each partition, the offset below which records may have been rewritten before startup.
     pub rewritten_at_start: BTreeMap<StreamId, Offset>,
-    /// The end of each partition's rewritten entries that recovery has replayed.
-    pub replayed_rewrites: BTreeMap<StreamId, Offset>,
-    /// The log end offset of each partition when its compaction was turned off.
+    /// The offset below which each partition that is no longer compacted may have holes.
     pub formerly_compacted: BTreeMap<StreamId, Offset>,
     /// The log end offset of each partition at startup.
     pub ends_at_start: BTreeMap<StreamId, Offset>,

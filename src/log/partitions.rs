@@ -157,6 +157,8 @@ pub struct Partitions {
     pub pause_end: Option<WallMs>,
     /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
+    /// Whether the cluster has a node below metadata version 15.
+    pub has_older_nodes: bool,
     pub(super) decompression: Decompression,
 }
 
@@ -200,6 +202,7 @@ impl Partitions {
             compaction_holds: CompactionHolds::new(),
             pause_end: None,
             truncated: 0,
+            has_older_nodes: false,
             decompression: Decompression::default(),
         }
     }

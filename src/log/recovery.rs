@@ -53,9 +53,13 @@ impl Replay for Partitions {
             }
             None => {}
         }
-        if let Some(forgotten) = state.forgotten {
-            self.compacted.entry(stream).or_default().forgotten = forgotten;
+        if let Some(forgotten) = state.notes.forgotten {
+            let compacted = self.compacted.entry(stream).or_default();
+            compacted.forgotten = forgotten;
+            compacted.is_exact = state.notes.is_exact;
         }
+        (self.set_aside.expiring).extend(state.notes.expires.then_some(stream));
+        (self.unclean.reconciled).extend(state.notes.reconciled.map(|epoch| (stream, epoch)));
     }
 
     fn entry(&mut self, head: &EntryHead) {
@@ -88,9 +92,9 @@ impl Replay for Partitions {
 
     fn rewritten(&mut self, stream: StreamId, end: Index) {
         self.damage.note_rewritten(stream, end.into());
-        if self.damage.is_tracked {
-            let known = self.damage.replayed_rewrites.entry(stream).or_default();
-            *known = Offset::from(end).max(*known);
+        // A round that began after the newest snapshot may have written the entry.
+        if let Some(compacted) = self.compacted.get_mut(&stream).filter(|it| it.is_exact) {
+            compacted.forgotten = compacted.forgotten.max(end.into());
         }
     }
 
@@ -194,18 +198,23 @@ impl Snapshots for Partitions {
             return;
         };
         let compacted = self.compacted.get(&stream);
-        let forgotten = compacted.and_then(Compacted::forgotten_to_store);
-        let forgotten = forgotten.max(self.damage.formerly_compacted.get(&stream).copied());
+        let former = self.damage.formerly_compacted.get(&stream).copied();
+        let notes = snapshot::Notes {
+            forgotten: compacted.map(Compacted::forgotten_to_store).max(former),
+            is_exact: compacted.is_some_and(|it| it.is_exact),
+            expires: self.set_aside.expiring.contains(&stream),
+            reconciled: self.unclean.reconciled.get(&stream).copied(),
+        };
         if let Some(state) = self.damage.rebuilds.get(&stream) {
             // Save the known-good state, with the epochs of the whole log. Its end is stored
             // bit-inverted in place of the compaction offset: older versions can read that, and
             // merely compact the partition from its start.
             let mut saved = state.clone();
             saved.epochs = partition.epochs.clone();
-            snapshot::encode(&saved, forgotten, out);
+            snapshot::encode(&saved, notes, out);
             return snapshot::encode_compacted(Offset(!state.end.0), out);
         }
-        snapshot::encode(partition, forgotten, out);
+        snapshot::encode(partition, notes, out);
         match compacted {
             // Older versions write no 0, and read it as a partition that was never compacted.
             Some(it) if it.is_mixed => snapshot::encode_compacted(Offset(0), out),

@@ -53,15 +53,14 @@ impl Refill {
 }
 
 impl Compacted {
-    /// Returns the value of `forgotten` for a checkpoint, unless a restart derives as much from
-    /// `until`. During a copy it has no bound, and a restart lowers it to the log end offset.
-    pub fn forgotten_to_store(&self) -> Option<Offset> {
-        let forgotten = match self.refill.is_copying {
-            true => Offset(i64::MAX),
-            false => self.forgotten,
-        };
-        let is_derived = forgotten == Offset(0) || forgotten <= self.until && !self.is_mixed;
-        (!is_derived).then_some(forgotten)
+    /// Returns the value of `forgotten` for a checkpoint. During a copy it has no bound, and a
+    /// restart lowers it to the log end offset.
+    pub fn forgotten_to_store(&self) -> Offset {
+        if self.refill.is_copying {
+            Offset(i64::MAX)
+        } else {
+            self.forgotten
+        }
     }
 }
 
@@ -74,14 +73,18 @@ impl Partitions {
         entry: &Entry<'_>,
     ) -> Result<(), LogError> {
         let stream = entry.stream;
-        let Some(compacted) = self
-            .compacted
-            .get_mut(&stream)
-            .filter(|_| is_compacted(entry))
-        else {
+        if !is_compacted(entry) {
+            return Ok(());
+        }
+        let end = Offset::from(entry.first).plus(entry.count);
+        let Some(compacted) = self.compacted.get_mut(&stream) else {
+            let is_hole = self.is_shared(stream) && entry.time_max != EntryHead::GAP_TIME;
+            if is_hole && self.damage.formerly_compacted.insert(stream, end).is_none() {
+                // If the journal is busy, the next checkpoint stores it.
+                let _ = journal.create_and_save_state(stream, self);
+            }
             return Ok(());
         };
-        let end = Offset::from(entry.first).plus(entry.count);
         compacted.forgotten = compacted.forgotten.max(end);
         compacted.refill.resumable_since = None;
         if std::mem::replace(&mut compacted.refill.is_copying, true) {

@@ -1,8 +1,9 @@
 //! The one place that decides whether a replica's records may be removed, and that removes them.
 //!
 //! Records go when a follower truncates to its leader, when it discards a compacted log to fetch it
-//! again, and when a replica has moved away. Each needs a `Proof`. Without one the records are
-//! first copied (`set_aside`), and that copy is the proof.
+//! again, and when a replica has moved away. A cleanly elected leader has all committed records,
+//! which proves that they may go. Without that proof, those that the leader may lack are first
+//! copied (`set_aside`).
 //!
 //! Retention, compaction, DeleteRecords and the deletion of a topic need no proof, because they are
 //! what the operator has asked for.
@@ -12,6 +13,7 @@ use std::ops::Range;
 
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
+use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::replicated::SetId;
 use super::streams::StreamMap;
@@ -29,72 +31,6 @@ pub enum OtherReplicas {
     Offline,
     /// No replica is known to have the committed records.
     Lost,
-}
-
-/// Why records are to be removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reason {
-    /// The leader has other records at these offsets, or none.
-    Divergence,
-    /// The same, but the leader may have lost them without the controller's knowledge: they are
-    /// below the high watermark, or see `Partitions::note_unproven`.
-    Unproven,
-    /// The whole of a compacted log is fetched again. The leader has scrubbed its own.
-    Refill,
-    /// The metadata places the replica elsewhere.
-    Moved,
-}
-
-/// Why records may be removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Proof {
-    /// The range is empty, or retention has deleted it on the leader.
-    NoRecords,
-    /// A leader with all committed records lacks them.
-    NeverCommitted,
-    /// A running leader has all committed records.
-    CompleteLeader,
-    /// This shard has a copy of them, or the operator has deleted that copy.
-    SetAside,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Remove(Proof),
-    /// The records stay until more is known.
-    Wait,
-    SetAside,
-}
-
-/// The facts about records that are to be removed.
-#[derive(Clone, Copy, Debug)]
-struct Removal {
-    reason: Reason,
-    others: OtherReplicas,
-    /// The last epoch in which this replica's log is known to have been a prefix of the leader's.
-    epoch: LeaderEpoch,
-    is_set_aside: bool,
-}
-
-impl Removal {
-    fn verdict(self) -> Verdict {
-        if self.is_set_aside {
-            return Verdict::Remove(Proof::SetAside);
-        }
-        match (self.others, self.reason) {
-            (OtherReplicas::Offline, _) => Verdict::Wait,
-            (OtherReplicas::Lost, _) | (_, Reason::Unproven) => Verdict::SetAside,
-            (OtherReplicas::Led { unclean_epoch }, _) if unclean_epoch > Some(self.epoch) => {
-                Verdict::SetAside
-            }
-            (OtherReplicas::Led { .. }, Reason::Divergence) => {
-                Verdict::Remove(Proof::NeverCommitted)
-            }
-            (OtherReplicas::Led { .. }, Reason::Refill | Reason::Moved) => {
-                Verdict::Remove(Proof::CompleteLeader)
-            }
-        }
-    }
 }
 
 /// The unclean elections that concern a shard.
@@ -123,15 +59,11 @@ impl Partitions {
         self.unclean.epochs.get(&self.set_of(stream)?).copied()
     }
 
-    /// Records the partitions in which the set's leader lacks records from before its process
-    /// started. Its disk may have been rolled back unnoticed, so the next truncation sets them
-    /// aside. This replica cannot tell by itself, because a crash loses its high watermarks.
+    /// Records the partitions in which the set's leader may have lost committed records, so that
+    /// the next truncation sets them aside.
     pub fn note_unproven(&mut self, set: SetId, streams: &[StreamId]) {
-        self.unclean
-            .unproven
-            .entry(set)
-            .or_default()
-            .extend(streams);
+        let unproven = self.unclean.unproven.entry(set).or_default();
+        unproven.extend(streams);
     }
 
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
@@ -148,6 +80,27 @@ impl Partitions {
         }
     }
 
+    /// Like `note_reconciled`, and stages a checkpoint of each partition for which that is the
+    /// first since an unclean election. After a restart it would seem to have missed the election.
+    pub fn store_reconciled(&mut self, journal: &mut Journal, set: SetId, epoch: LeaderEpoch) {
+        if !self.unclean.epochs.contains_key(&set) {
+            return self.note_reconciled(set, epoch);
+        }
+        let has_missed = |it: &&Partition| it.log_start < it.end && self.has_missed_election(it);
+        let streams = Vec::from_iter(self.members(set).filter(has_missed).map(|it| it.stream));
+        self.note_reconciled(set, epoch);
+        for stream in streams {
+            journal.save_state(stream, self);
+        }
+    }
+
+    /// Returns true if the partition has not been reconciled since an unclean election. The report
+    /// of a gap names an epoch that has not begun.
+    pub(super) fn has_missed_election(&self, partition: &Partition) -> bool {
+        let unclean_epoch = self.unclean_epoch(partition.stream);
+        unclean_epoch.min(Some(partition.epoch)) > Some(self.last_common_epoch(partition.stream))
+    }
+
     /// Truncates a follower to `end`, where it diverges from the current leader, and advances its
     /// log start offset to the leader's `start`. A log that ends before `start` is emptied.
     ///
@@ -160,27 +113,34 @@ impl Partitions {
         stream: StreamId,
         (start, end): (Offset, Offset),
     ) -> Result<(), LogError> {
+        self.truncate_follower(journal, stream, (start, end), end)
+    }
+
+    /// Like `truncate_to_leader`. The leader has the records below `common_end`, which is above
+    /// `end` if the follower fetches them again.
+    pub fn truncate_follower(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+        (start, end): (Offset, Offset),
+        common_end: Offset,
+    ) -> Result<(), LogError> {
         let slot = self.followed_slot(stream)?;
-        let epoch = self.last_common_epoch(stream);
+        let is_clean = self.unclean_epoch(stream) <= Some(self.last_common_epoch(stream));
         let partition = partition_at(&mut self.slots, slot);
-        let unclean_epoch =
-            (partition.set()).and_then(|set| self.unclean.epochs.get(&set).copied());
         // The leader has deleted the records below its log start offset by retention. After an
         // unclean election, those may have been other records than this replica's.
-        let expired = match unclean_epoch > Some(epoch) {
-            true => Offset(0),
-            false => start,
-        };
-        let from = end.max(expired).max(partition.log_start);
+        let expired = if is_clean { start } else { Offset(0) };
+        let from = common_end.max(expired).max(partition.log_start);
         let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
-        let reason = match end <= partition.log_start && partition.config.cleanup.compact {
-            _ if unproven.is_some_and(|streams| streams.contains(&stream)) => Reason::Unproven,
-            true => Reason::Refill,
-            false if from < partition.high_watermark => Reason::Unproven,
-            false => Reason::Divergence,
-        };
-        let proof = self.prove(stream, from, reason, OtherReplicas::Led { unclean_epoch })?;
-        self.truncated += self.truncate_records(journal, slot, (start, end), proof)?;
+        // An older leader does not say which records of a compacted log it has.
+        let is_refill =
+            self.has_older_nodes && end <= partition.log_start && partition.config.cleanup.compact;
+        let is_proven = is_clean
+            && (from >= partition.high_watermark || is_refill)
+            && unproven.is_none_or(|streams| !streams.contains(&stream));
+        self.check_removal(stream, from, is_proven)?;
+        self.truncated += self.truncate_records(journal, slot, (start, end))?;
         let partition = partition_at(&mut self.slots, slot);
         if start > partition.log_start {
             journal.trim(stream, start.into())?;
@@ -200,9 +160,19 @@ impl Partitions {
         others: OtherReplicas,
     ) -> Result<(), LogError> {
         let slot = self.followed_slot(stream)?;
-        let from = partition_at(&mut self.slots, slot).log_start;
-        let proof = self.prove(stream, from, Reason::Moved, others)?;
-        self.truncate_records(journal, slot, (Offset(0), Offset(0)), proof)?;
+        let partition = partition_at(&mut self.slots, slot);
+        let from = partition.log_start;
+        let is_proven = match others {
+            OtherReplicas::Offline if from < partition.end && !self.set_aside.has_job(stream) => {
+                return Err(LogError::RemovalUnproven);
+            }
+            OtherReplicas::Offline | OtherReplicas::Lost => false,
+            OtherReplicas::Led { unclean_epoch } => {
+                unclean_epoch <= Some(self.last_common_epoch(stream))
+            }
+        };
+        self.check_removal(stream, from, is_proven)?;
+        self.truncate_records(journal, slot, (Offset(0), Offset(0)))?;
         Ok(())
     }
 
@@ -215,34 +185,23 @@ impl Partitions {
     }
 
     /// Checks that the records from `from` on may be removed, and otherwise has them set aside.
-    fn prove(
+    fn check_removal(
         &mut self,
         stream: StreamId,
         from: Offset,
-        reason: Reason,
-        others: OtherReplicas,
-    ) -> Result<Proof, LogError> {
+        is_proven: bool,
+    ) -> Result<(), LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         let records: Range<Offset> = from..self.lost_tail(stream).unwrap_or(partition.end);
-        if records.is_empty() || is_planted("records are removed without proof") {
-            return Ok(Proof::NoRecords);
-        }
         // A decision to keep records stands, whatever the next reason for their removal is.
-        let reason = match self.set_aside.has_job(stream) {
-            true => Reason::Unproven,
-            false => reason,
-        };
-        let removal = Removal {
-            reason,
-            others,
-            epoch: self.last_common_epoch(stream),
-            is_set_aside: self.set_aside.has_copied(stream, &records),
-        };
-        match removal.verdict() {
-            Verdict::Remove(proof) => return Ok(proof),
-            Verdict::SetAside => self.set_aside.request(stream, records),
-            Verdict::Wait => {}
+        if records.is_empty()
+            || is_proven && !self.set_aside.has_job(stream)
+            || self.set_aside.has_copied(stream, &records)
+            || is_planted("records are removed without proof")
+        {
+            return Ok(());
         }
+        self.set_aside.request(stream, records);
         Err(LogError::RemovalUnproven)
     }
 
@@ -253,7 +212,6 @@ impl Partitions {
         journal: &mut Journal,
         slot: usize,
         (start, end): (Offset, Offset),
-        _: Proof,
     ) -> Result<u64, LogError> {
         let partition = partition_at(&mut self.slots, slot);
         let (stream, before) = (partition.stream, partition.end);

@@ -269,7 +269,8 @@ impl Partitions {
             return Ok(Followed::Gap);
         }
         let flush_within = partition.flush_within(0, &self.relaxed);
-        if partition.config.cleanup.compact {
+        // A catch-up can also bring what compaction has left before it was turned off.
+        if partition.config.cleanup.compact || head.is_hole() || head.term.0 < partition.epoch.0 {
             self.before_copy(journal, entry)?;
         }
         journal.stage(&Entry {

@@ -76,12 +76,16 @@ impl Partitions {
             && selected.time.ticks < confirmed_at
         {
             let slot = self.slot(selected.stream).ok();
+            let is_copy = self.is_expiring_copy(selected.stream);
             if let Some(partition) = slot.and_then(|slot| self.slots[slot].as_mut())
                 && partition.epoch == selected.epoch
                 && !partition.config.is_paused(self.pause_end)
-                && !self.damage.refuses_writes(partition, &self.led)
+                && (is_copy || !self.damage.refuses_writes(partition, &self.led))
             {
                 match retain_one(partition, journal, &selected) {
+                    Ok(_) if is_copy && partition.log_start == partition.end => {
+                        self.delete(journal, selected.stream)?;
+                    }
                     Ok(0) => {}
                     Ok(records) => {
                         self.watches.changed(selected.stream);
@@ -160,7 +164,8 @@ impl Partitions {
             .expire(partition, time.ticks, expiration);
         self.aborted_count.update(partition);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
-        if self.damage.refuses_writes(partition, &self.led) {
+        let is_copy = self.set_aside.expiring.contains(&partition.stream);
+        if !is_copy && self.damage.refuses_writes(partition, &self.led) {
             return;
         }
         if partition.arrivals.is_new()
@@ -170,7 +175,9 @@ impl Partitions {
         }
         let wait = grace_period(partition, self.settings.retention_check);
         let settled = partition.arrivals.settle(partition.end, wait, time.ticks);
-        if partition.config.cleanup.delete && partition.log_start < partition.high_watermark {
+        // A crash may have come between the expiry of a copy's records and its deletion.
+        let is_due = is_copy || partition.log_start < partition.high_watermark;
+        if partition.config.cleanup.delete && is_due {
             self.selected.push_back(Selected {
                 stream: partition.stream,
                 epoch: partition.epoch,

@@ -1,8 +1,8 @@
 //! Copies of records that a replica had to remove without proof that they exist elsewhere.
 //!
 //! A copy is a partition of its own in the same journal, with the offsets and batches of the
-//! original. No node leads it, so it is never written, replicated, compacted or expired. It stays
-//! until the operator deletes it or its topic.
+//! original. No node leads it, so it is never written, replicated or compacted. Its topic's
+//! retention applies once it is complete, unless it was begun before metadata version 15.
 //!
 //! The journal is recovered in order, so a copy needs no flush before its original is truncated. A
 //! copy that a crash has interrupted is continued when the truncation is attempted again. It
@@ -10,7 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
+use super::config::TopicConfig;
 use super::damage::{DamagedRange, RepairStatus};
 use super::error::LogError;
 use super::offset::{AckToken, LeaderEpoch, Offset};
@@ -97,6 +99,8 @@ struct Job {
 pub(super) struct SetAside {
     /// The streams of all copies.
     pub copies: BTreeSet<StreamId>,
+    /// Those of them to which retention applies.
+    pub expiring: BTreeSet<StreamId>,
     /// The jobs by the stream of their original. One ends when that is truncated.
     jobs: BTreeMap<StreamId, Job>,
     /// The originals that had copies at the start, and have not been reconciled with a leader
@@ -364,6 +368,7 @@ impl Partitions {
             let mut entry = Entry::copy_of(slice);
             entry.stream = copy;
             let next = Index::from(partition_at(&mut self.slots, slot).end);
+            let is_first = Offset::from(next) <= start;
             if slice.head.is_hole() && (entry.first..slice.head.end()).contains(&next) {
                 // Compaction may have merged holes, so that one begins before the copy's end.
                 (entry.first, entry.count) = (next, (slice.head.end().0 - next.0) as u32);
@@ -371,13 +376,18 @@ impl Partitions {
             if self.follow(journal, &entry, Sequence(u64::MAX), now)? == Followed::Gap {
                 break;
             }
+            if is_first && !self.has_older_nodes {
+                self.set_aside.expiring.insert(copy);
+                journal.save_state(copy, self);
+            }
             // The first batch may begin before the records that are set aside.
             self.follow_start(journal, copy, start)?;
         }
         Ok(())
     }
 
-    fn copies_of(&self, original: StreamId) -> impl Iterator<Item = StreamId> {
+    /// Returns the streams of a partition's copies.
+    pub fn copies_of(&self, original: StreamId) -> impl Iterator<Item = StreamId> {
         let first = CopyId {
             original,
             number: 0,
@@ -388,7 +398,7 @@ impl Partitions {
         later.into_iter().flatten().copied().take_while(is_of)
     }
 
-    /// Protects the copies that recovery has found from writes and retention.
+    /// Protects the copies that recovery has found from writes.
     pub(super) fn adopt_copies(&mut self, journal: &mut Journal) {
         for copy in self.set_aside.copies.clone() {
             // A snapshot of the metadata repeats this call, but interrupts no job.
@@ -445,6 +455,31 @@ impl Partitions {
                     && is_part_of(copy, original)
             }),
         }
+    }
+
+    /// Returns true if the stream is a complete copy to which retention applies.
+    pub(super) fn is_expiring_copy(&self, stream: StreamId) -> bool {
+        let id = CopyId::of(stream).filter(|_| self.set_aside.expiring.contains(&stream));
+        id.is_some_and(|id| {
+            self.find(stream)
+                .is_some_and(|it| !self.may_grow(it, id.original))
+        })
+    }
+
+    /// Gives a partition's copies the config of its topic, of which only the retention applies.
+    pub fn configure_copies(&mut self, original: StreamId, config: &Arc<TopicConfig>) {
+        for stream in Vec::from_iter(self.copies_of(original)) {
+            if let Some(copy) = self.find_mut(stream) {
+                copy.config = config.clone();
+            }
+            self.note_short_retention(stream);
+        }
+    }
+
+    /// Returns the partitions that have copies.
+    pub fn originals_of_copies(&self) -> BTreeSet<StreamId> {
+        let copies = self.set_aside.copies.iter().copied().filter_map(CopyId::of);
+        copies.map(|it| it.original).collect()
     }
 
     /// Returns the number of copies.

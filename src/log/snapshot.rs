@@ -11,9 +11,9 @@
 //! it is open, a further offset i64 (`Open::until`).
 //!
 //! A compacted partition may add 8 bytes: the first dirty offset, or 0 while a resync is
-//! unfinished. Its epochs may end with the epoch `FORGOTTEN`, whose start is the offset below which
-//! tombstones may have been removed. Earlier releases skip an epoch that is not above the previous
-//! one. So that they do, an empty list first gets a `FORGOTTEN` that starts at the log end offset.
+//! unfinished. The epochs may end with negative ones, which hold the `Notes`. Earlier releases skip
+//! an epoch that is not above the previous one. So that they do, an empty list gets only
+//! `FORGOTTEN`, after another one that starts at the log end offset.
 
 use super::epochs::{EpochStart, Epochs};
 use super::offset::{LeaderEpoch, Offset};
@@ -25,8 +25,11 @@ use thalweg_base::Ticks;
 const PLAIN: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
 const FORGOTTEN: LeaderEpoch = LeaderEpoch(i32::MIN);
+const EXACT: LeaderEpoch = LeaderEpoch(i32::MIN + 1);
+const EXPIRES: LeaderEpoch = LeaderEpoch(i32::MIN + 2);
+const RECONCILED: LeaderEpoch = LeaderEpoch(i32::MIN + 3);
 /// The number of epochs that the format holds. Older ones are read from the rows (`epoch_scan`).
-const EPOCHS_MAX: usize = u16::MAX as usize - 1;
+const EPOCHS_MAX: usize = u16::MAX as usize - 4;
 
 /// The partition state stored in a snapshot.
 #[derive(Debug, Default)]
@@ -35,26 +38,42 @@ pub(super) struct State {
     pub producers: Producers,
     pub transactions: Option<Box<Transactions>>,
     pub compacted: Option<Offset>,
+    pub notes: Notes,
+}
+
+/// What a shard knows of a partition outside its `Partition`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Notes {
+    /// See `Compacted`, also for `is_exact`.
     pub forgotten: Option<Offset>,
+    pub is_exact: bool,
+    /// Whether this is a set-aside copy to which retention applies.
+    pub expires: bool,
+    /// See `UncleanElections`.
+    pub reconciled: Option<LeaderEpoch>,
 }
 
 pub(super) fn encode_compacted(until: Offset, out: &mut Vec<u8>) {
     put(out, [until.0]);
 }
 
-/// Appends `partition`'s state, and the offset below which tombstones may have been removed.
-pub(super) fn encode(partition: &Partition, forgotten: Option<Offset>, out: &mut Vec<u8>) {
+/// Appends `partition`'s state.
+pub(super) fn encode(partition: &Partition, notes: Notes, out: &mut Vec<u8>) {
     let mut producers = partition.producers.iter();
     let is_plain = partition.transactions.is_none() && producers.all(|it| it.coordinator_epoch < 0);
     out.push(if is_plain { PLAIN } else { TRANSACTIONAL });
     let epochs = partition.epochs.newest_below(Offset(i64::MAX), EPOCHS_MAX);
-    let first = forgotten
-        .filter(|_| epochs.is_empty())
-        .map(|_| partition.end);
-    let extra = [first, forgotten].into_iter().flatten();
-    let extra = extra.map(|start| EpochStart {
-        epoch: FORGOTTEN,
-        start,
+    let first = notes.forgotten.filter(|_| epochs.is_empty());
+    let extra = [
+        (FORGOTTEN, first.map(|_| partition.end)),
+        (FORGOTTEN, notes.forgotten),
+        (EXACT, notes.is_exact.then_some(Offset(0))),
+        (EXPIRES, notes.expires.then_some(Offset(0))),
+        (RECONCILED, notes.reconciled.map(|it| Offset(it.0.into()))),
+    ];
+    let extra = extra.into_iter().filter_map(|(epoch, value)| {
+        let start = value.filter(|_| epoch == FORGOTTEN || !epochs.is_empty())?;
+        Some(EpochStart { epoch, start })
     });
     let count = epochs.len() + extra.clone().count();
     out.extend_from_slice(&(count as u16).to_le_bytes());
@@ -119,7 +138,10 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
     let mut state = State::default();
     for _ in 0..u16::from_le_bytes(take(at)?) {
         match (LeaderEpoch(i32::from_le_bytes(take(at)?)), offset(at)?) {
-            (FORGOTTEN, forgotten) => state.forgotten = Some(forgotten),
+            (FORGOTTEN, forgotten) => state.notes.forgotten = Some(forgotten),
+            (EXACT, _) => state.notes.is_exact = true,
+            (EXPIRES, _) => state.notes.expires = true,
+            (RECONCILED, epoch) => state.notes.reconciled = Some(LeaderEpoch(epoch.0 as i32)),
             (epoch, start) => state.epochs.note(epoch, start),
         }
     }

@@ -192,9 +192,9 @@ impl Partitions {
         self.aborted_count.remove(stream);
         self.compacted.remove(&stream);
         self.damage.formerly_compacted.remove(&stream);
-        self.damage.replayed_rewrites.remove(&stream);
         self.unclean.reconciled.remove(&stream);
         self.set_aside.copies.remove(&stream);
+        self.set_aside.expiring.remove(&stream);
         self.set_aside.end_job(stream);
         self.damage.epoch_scans.remove(&stream);
         true

@@ -7,7 +7,7 @@ use super::replicator::ShardStorage;
 use thalweg_base::is_planted;
 use thalweg_base::scale::Limit;
 use thalweg_journal::StreamId;
-use thalweg_log::{History, LeaderEpoch, Offset, Overlap, Partitions, RefillStart};
+use thalweg_log::{History, Offset, Overlap, Partitions, RefillStart};
 
 /// A follower's responses in one log reconciliation.
 #[derive(Debug, Default)]
@@ -36,9 +36,7 @@ pub struct Divergence {
     pub discarded: Vec<StreamId>,
     /// The partitions that the follower copies from the leader's log start.
     pub refilled: Vec<StreamId>,
-    /// The partitions in which the leader lacks records that are older than its process. They were
-    /// either never committed, or a rollback of the leader's disk has removed them. Also the
-    /// discarded logs with records that are damaged on the leader.
+    /// The discarded logs with records that are damaged on the leader.
     pub unproven: Vec<StreamId>,
 }
 
@@ -93,12 +91,11 @@ impl Reported {
     }
 
     /// Computes where the follower must truncate and catch up. `may_lead` is true if it is in the
-    /// ISR or the ELR. `followed_since` is the leader's entry in `Replicator::followed_since`.
+    /// ISR or the ELR.
     pub fn find_divergence(
         &self,
         local: &[History],
         may_lead: bool,
-        followed_since: Option<LeaderEpoch>,
         storage: &ShardStorage<'_>,
     ) -> Divergence {
         let mut found = Divergence::default();
@@ -107,16 +104,19 @@ impl Reported {
             let end = match self.histories.get(&stream) {
                 Some(follower) => {
                     let (common, is_unknown) = common_end(local, follower, may_lead, storage);
-                    let is_stale = self.may_miss_tombstones(follower, common, storage)
-                        || !may_lead
-                            && self.may_miss_values(follower, common, followed_since, storage);
+                    let is_stale = common.is_some_and(|end| {
+                        follower.start < end
+                            && (self.may_miss_tombstones(stream, end, storage)
+                                || !may_lead && self.may_miss_values(follower, end, storage))
+                    });
                     let agreed = common.filter(|_| !is_stale);
                     let is_discarded = is_stale || is_unknown;
                     found.discarded.extend(is_discarded.then_some(stream));
-                    let lacked = common.unwrap_or(start).max(start).max(follower.start);
-                    let is_unproven = may_be_rolled_back(follower, lacked, followed_since)
-                        || is_discarded && may_have_last_copy(follower, storage);
-                    found.unproven.extend(is_unproven.then_some(stream));
+                    if is_discarded && may_have_last_copy(follower, storage) {
+                        found.unproven.push(stream);
+                    } else if is_stale && !storage.partitions.has_older_nodes {
+                        found.ends.extend(common.map(|end| (stream, start, end)));
+                    }
                     // Without a common offset the follower truncates the whole log.
                     let end = agreed.unwrap_or(follower.start.min(start));
                     if follower.end > end || follower.start < start {
@@ -142,42 +142,26 @@ impl Reported {
         found
     }
 
-    /// Returns true if compaction may have removed values from the follower's log in favour of
-    /// committed records that the leader lacks. Those values are the newest in the leader's log.
-    fn may_miss_values(
-        &self,
-        follower: &History,
-        common_end: Option<Offset>,
-        followed_since: Option<LeaderEpoch>,
-        storage: &ShardStorage<'_>,
-    ) -> bool {
+    /// Returns true if compaction may have removed values from one of the two logs in favour of
+    /// committed records that the leader lacks. Those values would be the newest in the other log.
+    fn may_miss_values(&self, follower: &History, end: Offset, storage: &ShardStorage<'_>) -> bool {
         let (stream, partitions) = (follower.stream, &*storage.partitions);
         let bound = match self.compaction_bounds.get(&stream) {
             Some(bound) if self.had_unclean_election => *bound,
-            // A leader's restart alone discards no log that is a prefix of its own.
+            // A gap or a lost page cache discards no log that is a prefix of its own.
             Some(bound) => follower.end.min(*bound),
             None if partitions.has_compaction(stream) => follower.end,
             None => return false,
         };
         let was_deposed = partitions.unclean_epoch(stream) > follower.epochs.last().map(|it| it.0);
-        let kept_end = common_end.filter(|end| follower.start < *end && *end < bound);
-        kept_end.is_some_and(|end| was_deposed || may_be_rolled_back(follower, end, followed_since))
+        was_deposed && end < bound
     }
 
-    /// Returns true if the follower may have keys whose tombstones the leader has dropped.
-    fn may_miss_tombstones(
-        &self,
-        follower: &History,
-        common_end: Option<Offset>,
-        storage: &ShardStorage<'_>,
-    ) -> bool {
-        let (stream, partitions) = (follower.stream, &*storage.partitions);
-        let refill = self.refills.get(&stream);
-        common_end.is_some_and(|end| {
-            follower.start < end
-                && end < partitions.forgotten(storage.journal, stream)
-                && !refill.is_some_and(|start| partitions.may_resume_refill(stream, *start))
-        })
+    /// Returns true if a log up to `end` may have keys whose tombstones the leader has dropped.
+    fn may_miss_tombstones(&self, id: StreamId, end: Offset, storage: &ShardStorage<'_>) -> bool {
+        let may_resume = |start: &RefillStart| storage.partitions.may_resume_refill(id, *start);
+        end < storage.partitions.forgotten(storage.journal, id)
+            && !self.refills.get(&id).is_some_and(may_resume)
     }
 }
 
@@ -201,18 +185,6 @@ fn common_end(
         Overlap::NeedsOtherEpochs(_) | Overlap::NeedsLocalEpochs
     ) && !is_planted("unknown epochs count as different");
     (end, is_unknown)
-}
-
-/// Returns true if the follower has a record at `lacked`, from an epoch that the leader's process
-/// has not followed.
-fn may_be_rolled_back(
-    follower: &History,
-    lacked: Offset,
-    followed_since: Option<LeaderEpoch>,
-) -> bool {
-    let written_in = follower.epochs.iter().rfind(|(_, start)| *start <= lacked);
-    let has_followed = (written_in.zip(followed_since)).is_some_and(|(it, since)| since <= it.0);
-    lacked < follower.end && !has_followed && !is_planted("a restarted leader has all records")
 }
 
 /// Returns true if the follower has offsets that the leader cannot read. That the follower had no

@@ -64,7 +64,8 @@ pub enum Frame {
         is_last: bool,
     },
     /// From the leader: a truncation request, with the log start and end offset per partition. The
-    /// remaining records are committed once the write group `group` is.
+    /// remaining records are committed once the write group `group` is. From metadata version 15
+    /// on, a log that is fetched again is listed twice, first with the end of the common records.
     Align {
         set: SetId,
         epoch: LeaderEpoch,

@@ -77,16 +77,9 @@ impl Replicator {
         state.set.in_sync.iter().all(is_confirmed) && !state.set.eligible.iter().any(is_available)
     }
 
-    /// Records that the replicas outside their ISRs may have copied compacted logs. Call before
-    /// partitions change their sets: one may have joined its ISR just before, which
-    /// `metadata_changed` would no longer notice.
-    pub fn before_sets_change(&self, partitions: &mut Partitions) {
-        for (set, role) in &self.roles {
-            if matches!(role, Role::Follows { has_all: false, .. }) {
-                partitions.filled(*set);
-            }
-        }
-    }
+    #[doc(hidden)]
+    #[deprecated = "the log itself records which compacted entries it has copied"]
+    pub fn before_sets_change(&self, _: &mut Partitions) {}
 }
 
 /// Asks the replicas once more for the set's gaps, and returns true when they have answered. One

@@ -39,7 +39,6 @@ impl Replicator {
             .extract_if(.., |set, _| metadata.set(*set).is_none())
         {
             storage.partitions.forget_set(set);
-            self.followed_since.remove(&set);
             for link in self.links.values_mut() {
                 link.sending.sets.remove(&set);
             }
@@ -242,7 +241,6 @@ impl Replicator {
         self.retry_gaps_on_new_link(from, storage);
         let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
         let is_newer = version > Some(self.version);
-        let followed_since = self.followed_since.get(&set).copied();
         let Some(reported) = self.reported(from, round) else {
             return;
         };
@@ -265,7 +263,7 @@ impl Replicator {
         if may_request && !ends.is_empty() {
             return self.out.push(from, Frame::Earlier(round, ends));
         }
-        let differences = reported.find_divergence(&local, may_lead, followed_since, storage);
+        let differences = reported.find_divergence(&local, may_lead, storage);
         self.start_catch_up(from, round, differences, storage);
     }
 
@@ -403,8 +401,7 @@ impl Replicator {
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
             *is_aligned = true;
         }
-        self.followed_since.entry(set).or_insert(epoch);
-        storage.partitions.note_reconciled(set, epoch);
+        (storage.partitions).store_reconciled(storage.journal, set, epoch);
         (storage.partitions).start_refills(set, from.node, sent_at);
         let waited = storage
             .partitions
@@ -486,10 +483,13 @@ fn truncate_logs(
     storage: &mut ShardStorage<'_>,
 ) -> Result<(), LogError> {
     let (partitions, mut result) = (&mut *storage.partitions, Ok(()));
-    for (stream, start, end) in ends.iter().filter(|_| !is_planted("no truncation")) {
+    let logs = ends.chunk_by(|one, next| one.0 == next.0);
+    for listed in logs.filter(|_| !is_planted("no truncation")) {
+        let (stream, start, common_end) = listed[0];
+        let end = listed[listed.len() - 1].2;
         // The leader may not know yet that the partition was deleted or has left the set.
-        if partitions.set_of(*stream) == Some(set) {
-            match partitions.truncate_to_leader(storage.journal, *stream, (*start, *end)) {
+        if partitions.set_of(stream) == Some(set) {
+            match partitions.truncate_follower(storage.journal, stream, (start, end), common_end) {
                 // The records of all partitions are set aside before the next attempt.
                 unproven @ Err(LogError::RemovalUnproven) => result = unproven,
                 other => other?,

@@ -155,9 +155,6 @@ pub struct Replicator {
     /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
     /// tick. It is on from metadata version 12, with which replicas move all the time.
     pub(super) hides_set_changes: bool,
-    /// The first epoch in which this process has followed a leader of each set. A rollback of the
-    /// disk cannot have removed records of that epoch or later ones.
-    pub(super) followed_since: BTreeMap<SetId, LeaderEpoch>,
     pub(super) index: SetIndex,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
@@ -212,7 +209,6 @@ impl Replicator {
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
             mixed_sets: BTreeMap::new(),
-            followed_since: BTreeMap::new(),
             reads: BTreeMap::new(),
             next_read: FIRST_READ,
             idle_at: None,
@@ -302,6 +298,7 @@ impl Replicator {
         self.has_new_frames = metadata.supports(MetadataVersion::Repair);
         self.has_long_histories = metadata.supports(MetadataVersion::LastCopy);
         self.hides_set_changes = metadata.supports(MetadataVersion::MixedShards);
+        storage.partitions.has_older_nodes = !metadata.supports(MetadataVersion::FaultModel);
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         (self.throttle).on_metadata(metadata, &self.index, self.local_node);
@@ -391,7 +388,7 @@ impl Replicator {
         }
         let role = if leads {
             self.leader_changes += 1;
-            storage.partitions.note_reconciled(set.id, set.epoch);
+            (storage.partitions).store_reconciled(storage.journal, set.id, set.epoch);
             Role::Leads(Box::new(LeaderState::new(set.clone())))
         } else {
             Role::Follows {

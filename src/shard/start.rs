@@ -331,7 +331,6 @@ impl Shard {
             }
         }
         drop(wanted);
-        self.note_missed_switch(&former);
         self.note_leftovers(&former);
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();

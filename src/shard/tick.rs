@@ -49,6 +49,7 @@ impl Shard {
         self.announce_full_disk();
         self.replicas.log_evicted_producers(self.turn.now.ticks);
         self.empty_former_replicas();
+        self.report_set_aside();
         self.copy_registered_pauses();
         self.store_history_position();
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
@@ -61,6 +62,7 @@ impl Shard {
         };
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
+        self.configure_copies();
         self.clean_up(time);
         self.announce_compaction_holds();
         self.replicas.journal.survey();

@@ -183,7 +183,7 @@ impl Compacted {
         } = &mut self.world;
         let time = time_of(at, now.ticks);
         (self.compactor).poll(partitions, journal, time);
-        (self.compactor).begin(partitions, journal, time, &|_| true, CAPACITY);
+        (self.compactor).begin(partitions, journal, time, &|_| self.has_full_isr, CAPACITY);
         let active = self.compactor.active.as_mut();
         if let Some(round) = active.and_then(|it| it.round.as_mut()) {
             round.task.may_forget = self.has_full_isr;

@@ -1,8 +1,9 @@
 use super::*;
+use crate::RetentionTime;
 use crate::set_aside::{CopyFacts, SET_ASIDE_READ};
 use crate::test_world::{P, World, batch};
-use thalweg_base::Position;
 use thalweg_base::random::Random;
+use thalweg_base::{Position, Span, WallMs};
 use thalweg_journal::{Index, JournalError, Sequence};
 use thalweg_runtime::FileId;
 
@@ -139,9 +140,10 @@ fn a_tail_from_before_an_unclean_election_is_set_aside_and_a_later_one_is_not() 
 }
 
 #[test]
-fn a_compacted_log_is_fetched_again_without_a_copy_unless_its_leader_may_lack_records() {
+fn a_compacted_log_is_set_aside_under_an_older_leader_only_after_an_unclean_election() {
     for (unclean_epoch, copies) in [(None, 0), (Some(LeaderEpoch(2)), 1)] {
         let mut world = follower(&[("cleanup.policy", "compact")], 5, 5);
+        world.partitions.has_older_nodes = true;
         world.partitions.note_unclean_epoch(SET, unclean_epoch);
 
         world.truncate_when_proven(0, 0);
@@ -348,4 +350,74 @@ fn damage_that_the_shard_does_not_list_is_set_aside_as_a_gap() {
 
     assert_eq!(world.copied_offsets(), vec![0..10]);
     assert_eq!(world.copies()[0].bytes.0, bytes / 5 * 4);
+}
+
+#[test]
+fn of_a_log_that_is_fetched_again_only_what_the_leader_lacks_is_set_aside() {
+    for unclean_epoch in [None, Some(LeaderEpoch(2))] {
+        for (common_end, kept) in [(10, None), (6, Some(6..10)), (0, Some(0..10))] {
+            let mut world = follower(&[("cleanup.policy", "compact")], 5, 5);
+            world.partitions.note_unclean_epoch(SET, unclean_epoch);
+
+            for _ in 0..100 {
+                let (journal, range) = (&mut world.journal, (Offset(0), Offset(0)));
+                let _ = (world.partitions).truncate_follower(journal, P, range, Offset(common_end));
+                world.copy_for_one_turn();
+            }
+
+            assert_eq!(world.end(P), 0);
+            assert_eq!(world.copied_offsets(), Vec::from_iter(kept));
+        }
+    }
+}
+
+/// Applies this config to the copies of `P` for an hour, long after their timestamps.
+fn apply_retention(world: &mut World, overrides: &[(&str, &str)]) {
+    world.create(P, overrides);
+    let config = world.partitions.config_of(P).expect("it exists");
+    world.partitions.configure_copies(P, &config);
+    for _ in 0..6 {
+        world.now.ticks = world.now.ticks + Span::seconds(600);
+        let time = RetentionTime {
+            at: WallMs(1 << 40),
+            held_back_ms: 0,
+            ticks: world.now.ticks,
+        };
+        (world.partitions.retain(&mut world.journal, time, 10)).expect("the journal has space");
+    }
+}
+
+#[test]
+fn a_copy_expires_with_its_topics_retention_unless_it_dates_from_before_the_upgrade() {
+    for (is_older, config, copies) in [
+        (false, ("retention.ms", "1000"), 0),
+        (false, ("retention.ms", "-1"), 1),
+        (false, ("cleanup.policy", "compact"), 1),
+        (true, ("retention.ms", "1000"), 1),
+    ] {
+        let mut world = follower(&[], 5, 5);
+        world.partitions.has_older_nodes = is_older;
+        world.truncate_when_proven(0, 4);
+        world.flush();
+        world.restart();
+
+        apply_retention(&mut world, &[config]);
+
+        assert_eq!(world.copied_offsets(), vec![4..10; copies], "{config:?}");
+    }
+}
+
+#[test]
+fn a_copy_does_not_expire_while_it_is_incomplete() {
+    thalweg_base::scale::mark_test_thread();
+    let mut world = follower(&[], 50, 50);
+    assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+    world.copy_for_one_turn();
+    world.flush();
+    let copied = world.copied_offsets();
+    assert!((1..100).contains(&copied[0].end), "{copied:?}");
+
+    apply_retention(&mut world, &[("retention.ms", "1000")]);
+
+    assert_eq!(world.copied_offsets(), copied);
 }

@@ -123,7 +123,7 @@ impl World {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode(&self.live, None, &mut bytes);
+        encode(&self.live, Notes::default(), &mut bytes);
         bytes
     }
 
@@ -173,7 +173,7 @@ fn the_log_alone_rebuilds_the_live_state() {
         (0..150).for_each(|_| world.step());
         let empty = Partition::new(StreamId(16), LeaderEpoch(0), world.live.config.clone());
         let mut nothing = Vec::new();
-        encode(&empty, None, &mut nothing);
+        encode(&empty, Notes::default(), &mut nothing);
 
         let recovered = world.recovered(&nothing, Offset(0));
 

@@ -36,9 +36,6 @@ impl Replicator {
         }
         let before = self.roles.get(&set.id);
         let has_joined = matches!(before, Some(Role::Follows { has_all: false, .. }));
-        if has_joined {
-            storage.partitions.filled(set.id);
-        }
         // A partition may have caught up in another set. Its arrival starts a new epoch.
         if has_joined || self.epoch_of(set.id) != Some(set.epoch) {
             storage.partitions.finish_copies(storage.journal, set.id);

@@ -210,7 +210,7 @@ impl Repairer {
 }
 
 /// Returns true if the high watermark of an ineligible replica identifies no record.
-/// A leader's restart may have hidden a rollback, so such a replica is the last resort after one.
+/// A leader may have lost its page cache, so such a replica is the last resort after that.
 fn doubts_commits(set: &ReplicaSet, round: &Round) -> bool {
     let has_all_offers = round.is_over() && round.unavailable.is_empty();
     set.had_unclean_election || set.unclean_epoch.is_some() && !has_all_offers

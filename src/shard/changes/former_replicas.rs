@@ -42,11 +42,12 @@ impl Shard {
                 || linked.contains(&(node, process))
                 || is_planted("a leader runs until it is fenced")
         };
-        let must_set_aside = self.shard_moves.must_set_aside;
         let others_at = |location: PartitionLocation| {
             let is_local = self.metadata.holds(location);
             // A partition without a set has never left the founder, according to this metadata.
-            if must_set_aside || location.set.is_none() && !is_local {
+            if self.shard_moves.lacking.contains(&location.stream)
+                || location.set.is_none() && !is_local
+            {
                 OtherReplicas::Lost
             } else if is_local && self.metadata.failed.contains(&location.shard)
                 || self.shard_moves.leftovers.contains_key(&location.stream)
@@ -58,26 +59,16 @@ impl Shard {
         };
         let others = BTreeMap::from_iter(located.map(|(_, it)| (it.stream, others_at(it))));
         // The deletion of a topic, which is applied in slices, removes its former replicas.
-        let others_of = |stream| {
-            others
-                .get(&stream)
-                .copied()
-                .unwrap_or(OtherReplicas::Offline)
-        };
+        let others_of = |stream| *others.get(&stream).unwrap_or(&OtherReplicas::Offline);
         if partitions.remove_former_replicas(journal, PARTITIONS_CHANGED_PER_TURN_MAX, others_of)
             > 0
         {
             self.metadata.log_reports.note_truncation(journal);
         }
-        if must_set_aside {
-            // A standalone node has no peer tick.
-            self.report_set_aside();
-            // If the journal is busy, the next tick stores the count.
-            let _ = self.store_switch_count();
-        }
+        (self.shard_moves.lacking).retain(|stream| partitions.contains(*stream));
     }
 
-    /// Logs the partitions whose records have begun to be set aside. Runs on each peer tick.
+    /// Logs the partitions whose records have begun to be set aside. Runs on each tick.
     pub(crate) fn report_set_aside(&mut self) {
         let streams = BTreeSet::from_iter(self.replicas.partitions.take_set_aside());
         if let Some(image) = self.metadata.image().filter(|_| !streams.is_empty()) {
@@ -91,7 +82,7 @@ impl Shard {
 
     /// Logs the copies that this shard has found at its start.
     pub(crate) fn report_kept_copies(&self) {
-        let streams = self.originals_of_copies();
+        let streams = self.replicas.partitions.originals_of_copies();
         if let Some(image) = self.metadata.image().filter(|_| !streams.is_empty()) {
             thalweg_base::warn!(
                 partitions = names(image, &streams),
@@ -103,7 +94,7 @@ impl Shard {
 
     /// Deletes the copies whose topics were deleted. If the journal is full, the next start does.
     pub(crate) fn delete_copies_of_deleted_topics(&mut self) {
-        let mut deleted = self.originals_of_copies();
+        let mut deleted = self.replicas.partitions.originals_of_copies();
         let Some(image) = self.metadata.image().filter(|_| !deleted.is_empty()) else {
             return;
         };
@@ -111,17 +102,19 @@ impl Shard {
             deleted.remove(&stream);
         }
         let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
-        let copies = partitions.set_aside_after(journal, StreamId(0));
-        let copies = copies.filter(|copy| deleted.contains(&copy.id.original));
-        for copy in Vec::from_iter(copies.filter_map(|copy| copy.id.stream())) {
+        for copy in Vec::from_iter(deleted.iter().flat_map(|it| partitions.copies_of(*it))) {
             let _ = partitions.delete(journal, copy);
         }
     }
 
-    fn originals_of_copies(&self) -> BTreeSet<StreamId> {
-        let copies =
-            (self.replicas.partitions).set_aside_after(&self.replicas.journal, StreamId(0));
-        copies.map(|copy| copy.id.original).collect()
+    /// Gives the copies the present retention of their topics.
+    pub(crate) fn configure_copies(&mut self) {
+        let streams = self.replicas.partitions.originals_of_copies();
+        let image = self.metadata.image().filter(|_| !streams.is_empty());
+        for (topic, location) in image.into_iter().flat_map(|it| it.locate(&streams)) {
+            let config = self.metadata.topic_configs.of(topic);
+            (self.replicas.partitions).configure_copies(location.stream, &config);
+        }
     }
 }
 

@@ -13,7 +13,6 @@ impl Shard {
         topic: &Topic,
         sets: &[ReplicaSet],
     ) {
-        self.before_sets_change();
         // If the journal is busy, `empty_former_replicas` tries again on the next tick.
         let _ = self.store_switch_count();
         if topic.is_internal() {
@@ -56,12 +55,6 @@ impl Shard {
             partitions.change_set(stream, set.id);
         }
         self.give_up_replicas(removed);
-    }
-
-    pub(super) fn before_sets_change(&mut self) {
-        if let Some(cluster) = &self.cluster {
-            (cluster.replicator).before_sets_change(&mut self.replicas.partitions);
-        }
     }
 
     /// Unloads the partitions of these sets, which have a new epoch. The writes that wait in them

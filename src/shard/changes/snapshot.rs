@@ -17,10 +17,10 @@ impl Shard {
         // The difference does not show a topic that was both created and deleted in between.
         self.replicas.topic_history.clear();
         self.reconfigure(&before, &after);
-        self.before_sets_change();
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.
         self.open_partitions()?;
+        self.configure_copies();
         self.note_config_change();
         self.update_coordinators(&before, &after);
         self.replicas_changed();

@@ -1,8 +1,8 @@
 //! Compares the copies that an interrupted move has left with their partitions, at the next start.
 //!
-//! The partition's shard may have been damaged or restored from a backup meanwhile. In a replica
-//! set, the restart of a leader counts as an unclean election. A partition without a set has no
-//! election, so its shard must confirm that it has the records before their copy is deleted.
+//! The partition's shard may have been damaged or restored from a backup meanwhile. A partition
+//! without a replica set has no election that would show this, so its shard must confirm that it
+//! has the records before their copy is deleted.
 
 use std::collections::BTreeSet;
 
@@ -42,15 +42,17 @@ impl Shard {
     }
 
     pub(super) fn on_compare_request(&mut self, from: ShardId, copy: &History) {
+        let range = self.replicas.journal.range(copy.stream);
+        let is_expired = range.is_some_and(|(first, _)| copy.end <= first.into());
         let has_all = self.replicas.journal.damage().is_empty()
-            && self.replicas.partitions.overlap(copy) == Overlap::Until(copy.end);
+            && (is_expired || self.replicas.partitions.overlap(copy) == Overlap::Until(copy.end));
         let stream = copy.stream;
         (self.turn).send_shard_move(from, ShardMoveMessage::Compared { stream, has_all });
     }
 
     pub(super) fn on_compared(&mut self, stream: StreamId, has_all: bool) {
         self.shard_moves.leftovers.remove(&stream);
-        self.shard_moves.must_set_aside |= !has_all;
+        (self.shard_moves.lacking).extend((!has_all).then_some(stream));
         self.empty_former_replicas();
     }
 }

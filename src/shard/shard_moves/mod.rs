@@ -18,7 +18,7 @@ mod source;
 mod switch_count;
 mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::machine::Shard;
@@ -42,9 +42,8 @@ pub struct ShardMoves {
     target: Option<Target>,
     /// Whether a read of a released target is in flight. The next one would take it for its own.
     has_stale_read: bool,
-    /// Whether the former replicas are set aside instead of deleted: see `switch_count` and
-    /// `leftovers`. The shard takes part in no move meanwhile.
-    pub must_set_aside: bool,
+    /// The former replicas that have records which their partition lacks: see `leftovers`.
+    pub lacking: BTreeSet<StreamId>,
     /// The former replicas that wait for a comparison, each with the shard of its partition.
     pub leftovers: BTreeMap<StreamId, ShardId>,
 }
@@ -95,10 +94,6 @@ impl Shard {
     pub(crate) fn on_shard_move_message(&mut self, message: ShardMoveMessage) {
         match message {
             ShardMoveMessage::Prepare(job) => self.prepare_future_replicas(job),
-            ShardMoveMessage::Start(_) if self.shard_moves.must_set_aside => {
-                let ended = ShardMoveMessage::Ended(Err(MoveError::Obsolete));
-                self.turn.send_shard_move(ShardId::ZERO, ended);
-            }
             ShardMoveMessage::Start(job) => {
                 self.shard_moves.source = Some(Source::new(job, &mut self.replicas));
                 self.with_source(Source::start);
@@ -174,8 +169,7 @@ impl Shard {
         self.apply_changes(usize::MAX);
         let image = self.metadata.image();
         let is_current = image.is_some_and(|it| it.shard_switch(&job.what).is_some());
-        let is_ready =
-            is_current && !self.shard_moves.has_stale_read && !self.shard_moves.must_set_aside;
+        let is_ready = is_current && !self.shard_moves.has_stale_read;
         let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.replicas));
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {

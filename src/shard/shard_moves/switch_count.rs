@@ -1,14 +1,10 @@
-//! Notices at a start that the metadata, or a shard's journal, has missed a move between shards.
+//! Notices at a start that the metadata has missed a move between shards.
 //!
 //! A start deletes the copies that the metadata places on other shards. That is wrong if the
 //! metadata has lost a switch, to damage or by a restore from a backup. Several nodes get it from
 //! their quorum. On a single node, with or without a peer port, each shard stores how many switches
 //! it has applied, before it empties an old replica. It also does so before it writes to a new one,
 //! unless the journal is busy at the switch: the count then follows on the next tick.
-//!
-//! A shard whose count is lower than the metadata's may not be the directory that the move has
-//! copied from: the node may have run on a backup of it. So it sets its former replicas aside, and
-//! stores the count only afterwards, or a crash would end that.
 //!
 //! The count is the first index of the empty stream `StreamId::SWITCHES`. The metadata's version
 //! would not do, because a failed start can advance it.
@@ -22,22 +18,11 @@ impl Shard {
     /// Stores the count of the switches in this shard's metadata, if it is new.
     pub(crate) fn store_switch_count(&mut self) -> Result<(), JournalError> {
         let count = self.metadata.image().map_or(0, Metadata::shard_switches);
-        let (journal, moves) = (&mut self.replicas.journal, &mut self.shard_moves);
-        moves.must_set_aside =
-            moves.must_set_aside && !self.replicas.partitions.next_former_replicas(1).is_empty();
-        if stored_count(journal) < count && !moves.must_set_aside {
+        let journal = &mut self.replicas.journal;
+        if stored_count(journal) < count {
             journal.trim(StreamId::SWITCHES, Index(count.into()))?;
         }
         Ok(())
-    }
-
-    /// Notes whether this shard has missed a switch, and these former replicas have records.
-    pub(crate) fn note_missed_switch(&mut self, former: &[StreamId]) {
-        let count = self.metadata.image().map_or(0, Metadata::shard_switches);
-        let journal = &self.replicas.journal;
-        let mut ranges = former.iter().filter_map(|stream| journal.range(*stream));
-        self.shard_moves.must_set_aside |=
-            stored_count(journal) < count && ranges.any(|(first, end)| first < end);
     }
 
     /// Returns true, and logs why the node cannot start, if the metadata has lost a switch.

@@ -1,7 +1,6 @@
 //! The copies of records that the nodes have set aside. Only each node knows its own.
 //!
-//! A copy is no health problem: it stays until the operator decides, and a rolling restart must not
-//! wait for that.
+//! A copy is no health problem, because a rolling restart must not wait for its expiry.
 
 use std::fmt;
 use std::time::Duration;

@@ -37,7 +37,8 @@ fn a_round_removes_no_record_that_was_written_after_a_truncation() {
         journal,
         ..
     } = &mut log.world;
-    let truncated = partitions.truncate_to_leader(journal, P, (Offset(0), Offset(0)));
+    let truncated =
+        partitions.truncate_follower(journal, P, (Offset(0), Offset(0)), Offset(i64::MAX));
     truncated.expect("the leader is complete");
     log.world.flush();
     log.written.clear();

@@ -150,3 +150,62 @@ fn a_refill_may_resume_only_until_its_source_drops_tombstones_again() {
     let may_resume = [start, later].map(|it| log.world.partitions.may_resume_refill(P, it));
     assert_eq!(may_resume, [false, true]);
 }
+
+#[test]
+fn a_restart_estimates_the_dropped_tombstones_only_if_the_checkpoint_lacks_them() {
+    for is_exact in [true, false] {
+        let mut log = Compacted::new(&[]);
+        log.world
+            .partitions
+            .compacted
+            .entry(P)
+            .or_default()
+            .is_exact = is_exact;
+        log.has_full_isr = false;
+        log.fill(300);
+        log.world
+            .partitions
+            .restore_high_watermarks([(P, Offset(3_000))].into_iter());
+        log.world.partitions.enter_set(P, SetId(1));
+        let (_, until) = log.compact(0);
+        assert!(until > 0);
+        let world = &mut log.world;
+        world.flush();
+
+        world.crash();
+        world.partitions.track_damage();
+        world.create(P, &[("cleanup.policy", "compact")]);
+
+        let forgotten = world.partitions.forgotten(&world.journal, P);
+        assert_eq!(forgotten.0, if is_exact { 0 } else { until });
+    }
+}
+
+#[test]
+fn a_restart_allows_for_the_tombstones_that_an_interrupted_round_has_dropped() {
+    let mut world = World::with(&[("cleanup.policy", "compact")]);
+    world.partitions.compacted.entry(P).or_default().is_exact = true;
+
+    thalweg_journal::Replay::rewritten(&mut world.partitions, P, Offset(7).into());
+
+    assert_eq!(world.partitions.forgotten(&world.journal, P), Offset(7));
+}
+
+#[test]
+fn a_follower_remembers_the_holes_that_it_has_copied_after_compaction_was_turned_off() {
+    let (mut log, _) = with_deleted_key();
+    let hole = log.world.read(0).expect("it can be read").remove(0);
+    let mut copy = World::with(&[]);
+    copy.partitions.enter_set(P, SetId(1));
+    copy.partitions.note_replicas(SetId(1), false, true);
+
+    let entry = Entry::copy_of(&hole);
+    let followed = (copy.partitions).follow(&mut copy.journal, &entry, Sequence(1), copy.now);
+    copy.flush();
+    copy.crash();
+    copy.partitions.track_damage();
+    copy.create(P, &[]);
+
+    assert_eq!(followed, Ok(Followed::Taken));
+    assert_eq!(copy.partitions.compaction_bound(P), Some(Offset(1)));
+}

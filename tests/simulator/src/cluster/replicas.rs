@@ -319,7 +319,10 @@ impl ParsedSnapshot {
         let mut take = |count: usize| rest.split_off(..count).expect("it is whole");
         let head = take(3);
         let epochs = take(12 * usize::from(u16::from_le_bytes([head[1], head[2]])));
-        found.all_else = [head, epochs].concat();
+        // A negative epoch holds a note about this replica alone.
+        let epochs = epochs.chunks(12).filter(|entry| entry[3] < 0x80);
+        found.all_else.push(head[0]);
+        found.all_else.extend(epochs.flatten());
         let producers = u32::from_le_bytes(take(4).try_into().expect("there are four"));
         for _ in 0..producers {
             found.all_else.extend(take(10));

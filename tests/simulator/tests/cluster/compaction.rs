@@ -292,8 +292,8 @@ fn with_tombstone_dropped_by_one_replica() -> (Cluster, usize) {
     (cluster, victim)
 }
 
-/// The follower has missed a tombstone that the restarted leader may have dropped, so it has to
-/// truncate its whole log.
+/// The follower has missed a tombstone that the leader may have dropped, so it has to truncate its
+/// whole log.
 #[test]
 fn a_follower_keeps_the_only_good_copy_until_the_leader_has_repaired_its_own() {
     // The leader tries a repair every 500 ms, so one of these returns comes just after an attempt.
@@ -351,6 +351,9 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
         cluster.advance(Span::seconds(40));
     }
     damage(&mut cluster, leader);
+    let set = cluster.set_of(TOPIC, 0).id;
+    let shard = cluster.net.world(leader).machine_mut(ShardId::ZERO);
+    (shard.expect("it is up").parts_mut().replicas.partitions).filled(set);
 
     cluster.boot(follower);
     cluster.until_healthy();
@@ -365,8 +368,7 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
 /// Lets a follower's disk return with a record that has become a gap while that disk was away.
 /// Returns whether the leader has the record afterwards, and whether the follower has a copy.
 fn after_a_refill_over_a_gap(is_copy_intact: bool) -> (bool, bool) {
-    // Without a cache, the leader finds the damage while it runs. A restart would begin a new
-    // leader epoch, which alone protects the follower's log.
+    // Without a cache, the leader finds the damage while it runs.
     let mut cluster = Cluster::down(97, 1);
     cluster.journal.cache_bytes = ByteCount(0);
     (0..NODES).for_each(|node| cluster.boot(node));

@@ -70,6 +70,10 @@ fn check(policy: &str, later_policy: &str, damage: Option<(usize, u64)>) {
     cluster.advance(Span::seconds(10));
     cluster.until_healthy();
 
+    if damage.is_none() {
+        let starts = Vec::from_iter(cluster.set_aside_on(2).iter().map(|it| it.start_offset));
+        assert_eq!(starts, [SHARED as i64], "only the tail is set aside");
+    }
     for offset in (0..RECORDS).filter(|it| damage.is_none_or(|(offset, _)| offset != *it)) {
         let request = fetch_of(&[(TOPIC, 0, offset as i64)], 0, 0);
         let request = request.with_replica_id(DEBUGGING_REPLICA_ID.into());

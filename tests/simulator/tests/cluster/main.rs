@@ -25,6 +25,7 @@ mod group_lag;
 mod growth;
 mod handover;
 mod handshake;
+mod healing;
 mod identity;
 mod isolated;
 mod leader_transfer;

@@ -1,14 +1,14 @@
 //! Replicas that a node would discard without proof of another complete copy.
 //!
-//! Their records are set aside until an operator restores or deletes them.
+//! Their records are set aside until they expire, or an operator deletes them.
 
-use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
+use super::Cluster;
+use super::elections::{check, kill_and_wait, leader, with_configs, write};
 use super::placement::MIN_ISR;
-use super::{Cluster, planted};
-use simulator::broker::{batch_of, name, produce_of};
+use simulator::broker::configs::{self, SET, edit_of};
+use simulator::broker::name;
 pub use simulator::cluster::set_aside::*;
-use thalweg_base::plant::plant;
-use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_base::{ShardId, Span};
 use thalweg_runtime::sim::SimDisk;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::DeleteTopicsRequest;
@@ -196,86 +196,47 @@ fn a_former_replica_outlasts_a_leader_that_has_lost_power_and_is_not_yet_fenced(
     assert!(cluster.has_former_replica());
 }
 
-/// The disk of a restarted leader may have been rolled back without the controller's knowledge. A
-/// follower that has crashed cannot tell that from a tail that was never committed.
 #[test]
-fn a_tail_is_set_aside_only_if_the_leader_that_lacks_it_has_restarted_since() {
-    let kept = |restarts: bool| {
-        let mut cluster = with_configs(7, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "both");
-        cluster.isolate(2);
-        cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"tail")), 9);
-        cluster.until("node 3 leads", |it| leader(it, 0) == Some(3));
-        cluster.kill(2);
-        cluster.net.heal();
-        if restarts {
-            kill_and_wait(&mut cluster, 3);
-            cluster.boot(3);
-            cluster.until("node 3 leads again", |it| leader(it, 0) == Some(3));
-        }
-        cluster.boot(2);
-        cluster.until_healthy();
-        check(&mut cluster, 0, &["both"]);
-        cluster.values_set_aside_on(2)
-    };
+fn a_copy_expires_with_its_topics_retention_also_after_its_replica_has_moved_away() {
+    let mut cluster = after_an_unclean_election(7);
+    cluster.move_all(TOPIC, &[3]);
+    kill_and_wait(&mut cluster, 2);
+    cluster.boot_and_serve(2);
+    cluster.advance(Span::seconds(15));
+    assert_eq!(cluster.set_aside_on(2).len(), 1);
 
-    assert_eq!(kept(true), [["tail"]]);
-    assert!(kept(false).is_empty());
-    let _planted = plant("a restarted leader has all records");
-    assert!(kept(true).is_empty());
+    let edit = edit_of(
+        configs::TOPIC,
+        TOPIC,
+        &[("retention.ms", SET, Some("1000"))],
+    );
+    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+    cluster.advance(Span::seconds(15));
+
+    assert_eq!(cluster.set_aside_on(2), []);
 }
 
-/// Writes "new" after a snapshot of node 2 that is newer than its flush mark, kills nodes 2 and 3,
-/// and lets node 2 lead on that snapshot.
-fn roll_back_the_leader(cluster: &mut Cluster) {
+/// The snapshot is newer than the leader's flush mark, so its election counts as clean.
+#[test]
+fn records_below_the_high_watermark_are_set_aside_if_a_rolled_back_leader_lacks_them() {
+    let mut cluster = with_configs(8, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    write(&mut cluster, 0, "old");
     cluster.advance(Span::seconds(1));
     let snapshot = cluster.snapshot_disk(2);
-    write(cluster, 0, "new");
-    [2, 3].into_iter().for_each(|node| cluster.kill(node));
-    cluster.net.heal();
+    write(&mut cluster, 0, "new");
+    cluster.advance(Span::millis(200));
+    cluster.isolate(3);
+    cluster.isolate(2);
     [2, 3].into_iter().for_each(|it| cluster.until_fenced(it));
+    cluster.kill(2);
+    cluster.net.heal();
+    cluster.isolate(3);
     *cluster.net.world(2).disk(ShardId::ZERO) = snapshot;
     cluster.boot(2);
     cluster.until("node 2 leads", |it| leader(it, 0) == Some(2));
-}
 
-fn has_new_record_aside(cluster: &mut Cluster) -> bool {
-    let values = cluster.values_set_aside_on(3).concat();
-    values.iter().any(|it| it == "new")
-}
+    cluster.net.heal();
+    cluster.until_healthy();
 
-#[test]
-fn a_replica_that_has_moved_away_from_a_rolled_back_leader_is_set_aside() {
-    planted::check("a restarted leader has all records", [true, false], || {
-        let mut cluster = with_configs(8, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "old");
-        roll_back_the_leader(&mut cluster);
-
-        cluster.move_all(TOPIC, &[2, 4]);
-        cluster.boot_and_serve(3);
-        cluster.until("the replica is gone", |it| !it.has_former_replica());
-
-        has_new_record_aside(&mut cluster)
-    });
-}
-
-#[test]
-fn a_follower_that_has_caught_up_from_a_rolled_back_leader_proves_nothing() {
-    planted::check("a restarted leader has all records", [true, false], || {
-        let mut cluster = with_configs(9, 1, &[&[2, 3, 4]], &[(MIN_ISR, "2")]);
-        write(&mut cluster, 0, "old");
-        cluster.isolate(4);
-        cluster.until_fenced(4);
-        roll_back_the_leader(&mut cluster);
-        let is_in_sync = |cluster: &mut Cluster, node| {
-            set_of(cluster, 0).is_some_and(|set| set.is_in_sync(NodeId(node)))
-        };
-        cluster.until("node 4 has caught up", |it| is_in_sync(it, 4));
-        kill_and_wait(&mut cluster, 2);
-
-        cluster.boot_and_serve(3);
-        cluster.until("node 3 has caught up", |it| is_in_sync(it, 3));
-
-        has_new_record_aside(&mut cluster)
-    });
+    assert_eq!(cluster.values_set_aside_on(3), [["new"]]);
 }

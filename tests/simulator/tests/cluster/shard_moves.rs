@@ -210,54 +210,6 @@ fn a_start_with_metadata_from_before_a_move_fails_and_deletes_nothing() {
     }
 }
 
-/// Shard 1 starts on a backup, from which two partitions move. Its present directory then returns.
-#[test]
-fn a_shard_sets_aside_the_partitions_that_have_moved_from_a_backup_of_it() {
-    let mut cluster = Cluster::down_of(450, &[2]);
-    let boot_and_write = |cluster: &mut Cluster| {
-        cluster.boot_as(0, false);
-        cluster.advance(Span::millis(100));
-        if cluster
-            .metadata(0)
-            .is_some_and(|it| it.topic(TOPIC).is_none())
-        {
-            cluster.create_topic(0, TOPIC, 8);
-        }
-        for partition in 0..8 {
-            cluster.call(
-                0,
-                &produce_of(TOPIC, partition, -1, batch_of(b"a record")),
-                9,
-            );
-        }
-        cluster.kill(0);
-        cluster.net.world(0).disk(ShardId(1)).clone()
-    };
-    let backup = boot_and_write(&mut cluster);
-    let present = boot_and_write(&mut cluster);
-    *cluster.net.world(0).disk(ShardId(1)) = backup;
-    cluster.enlarge(0, 4);
-    cluster.boot_as(0, false);
-    cluster.advance(Span::seconds(3));
-    assert_eq!(cluster.metadata(0).map(|it| it.load(ShardId(1))), Some(2));
-    assert!(cluster.set_aside_on(0).is_empty());
-    cluster.kill(0);
-
-    *cluster.net.world(0).disk(ShardId(1)) = present;
-    for wait in 1..40 {
-        cluster.boot_as(0, false);
-        cluster.advance(Span::micros(500 * wait));
-        cluster.cut_power(0);
-    }
-    cluster.boot_as(0, false);
-    cluster.advance(Span::millis(100));
-    cluster.until("the old replicas are gone", |it| !it.has_former_replica());
-
-    let copies = cluster.set_aside_on(0);
-    let counts = Vec::from_iter(copies.iter().map(|it| it.end_offset - it.start_offset));
-    assert_eq!(counts, [2, 2]);
-}
-
 #[test]
 fn the_copy_of_an_interrupted_move_is_set_aside_only_if_its_partition_lacks_records() {
     for is_restored in [false, true] {

@@ -76,6 +76,7 @@ impl Run {
             Tombstones::count_compacted(&mut self.sim);
         }
         self.check_lag();
+        self.check_nothing_is_set_aside();
         Some(())
     }
 

@@ -41,7 +41,7 @@ impl Sim {
     }
 
     /// Returns the offsets of each copy that a running node has set aside.
-    fn offsets_set_aside(&mut self, node: usize, stream: StreamId) -> Vec<Range<i64>> {
+    pub fn offsets_set_aside(&mut self, node: usize, stream: StreamId) -> Vec<Range<i64>> {
         let world = self.cluster.net.world(node);
         let mut all = Vec::new();
         for shard in (0..).map_while(|shard| world.machine(ShardId(shard))) {

@@ -77,7 +77,7 @@ pub enum Feature {
     ScatteredElection,
     /// A node starts on an empty directory, and then on its former one.
     EmptyDirectory,
-    /// A leader starts on a backup while its follower is down.
+    /// A leader starts on a backup, while the other replicas stay available.
     OldDirectory,
     /// A former replica returns while its leader is dead and not yet fenced.
     DeadLeader,
@@ -91,6 +91,10 @@ pub enum Feature {
     RestoredVoter,
     /// An extra partition gets mirror appends, and is then promoted: see `mirrored`.
     MirrorAppends,
+    /// The workload's records expire after all faults: see `healing`.
+    Expiry,
+    /// A leader that has compacted is deposed by an unclean election: see `operator::deposed`.
+    DeposedLeader,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -136,6 +140,8 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::Recovery, 30),
     (Feature::RestoredVoter, 40),
     (Feature::MirrorAppends, 33),
+    (Feature::Expiry, 50),
+    (Feature::DeposedLeader, 20),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -185,6 +191,7 @@ impl Feature {
             Self::CutOffCoordinator
             | Self::ScatteredElection
             | Self::OldDirectory
+            | Self::DeposedLeader
             | Self::DeadLeader => nodes >= 3 && is_undamaged,
             Self::ShrinkToTwo => nodes >= 3 && is_undamaged && is_combined,
             // Empty nodes find the survivor only by their lists.
@@ -194,6 +201,7 @@ impl Feature {
             }
             Self::Fragments
             | Self::Sweeps
+            | Self::Expiry
             | Self::Steering
             | Self::Security
             | Self::Metrics

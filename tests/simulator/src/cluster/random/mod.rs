@@ -6,8 +6,8 @@
 //! cluster, and `ledger` what clients sent and received. The clients are in `producer`,
 //! `transactions`, `consumer`, `groups`, `deleted_offsets`, `tombstones`, `admin` and `unclean`.
 //! Faults are injected by `faults`, `focused_faults`, `damaged_compaction`, `fewer_shards` and
-//! `outage`. `run` combines them, and `checks` and `tolerated` end each run. `coverage` lists the
-//! events that many runs must reach. `features` names the modules that belong to one feature.
+//! `outage`. `run` combines them, and `checks`, `healing` and `tolerated` end each run. `coverage`
+//! lists the events that many runs must reach. `features` names the modules of each feature.
 
 mod admin;
 pub mod balance;
@@ -24,6 +24,7 @@ pub mod flushed;
 pub mod focus;
 mod focused_faults;
 mod groups;
+pub mod healing;
 pub mod lag;
 mod ledger;
 pub mod little_memory;

@@ -213,6 +213,7 @@ impl Run {
         self.operate_under_load()?;
         self.check_removed_node()?;
         self.check_all()?;
+        self.check_expiry()?;
         if self.has_final_procedure() {
             return self.operate_finally();
         }

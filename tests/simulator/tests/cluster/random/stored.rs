@@ -12,8 +12,8 @@ use super::outline::{DiskLoss, Outline};
 use super::run::{Outcome, run_until};
 use super::scenario::Scenario;
 use super::{
-    balance, consumer, copies, flushed, lag, members, mirrored, mixed_shards, moves, racks,
-    restored_metadata, secured, separate, shard_moves, tombstones,
+    balance, consumer, copies, flushed, healing, lag, members, mirrored, mixed_shards, moves,
+    racks, restored_metadata, secured, separate, shard_moves, tombstones,
 };
 use thalweg_base::plant::plant;
 use thalweg_base::scale::Limit;
@@ -316,4 +316,10 @@ fn runs_with_mirror_appends_notice_copied_producer_state_epochs_and_a_missing_ch
     check_noticed(&outline, "copied producer state", mirrored::TAKEN_FOR_COPY);
     check_noticed(&outline, "copied leader epoch", mirrored::FOREIGN_EPOCH);
     check_noticed(&outline, "no expected end", mirrored::DIFFERS);
+}
+
+#[test]
+fn a_copy_that_only_crashes_have_caused_is_noticed() {
+    let outline = three_nodes(&[Feature::SlowLinks]).with_faults(&[Fault::Kill, Fault::PowerCut]);
+    check_noticed(&outline, "a restart counts as unclean", healing::SET_ASIDE);
 }

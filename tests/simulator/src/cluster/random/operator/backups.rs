@@ -1,87 +1,46 @@
-//! Nodes that start on a backup of their data directory. What the backup lacks may be unavailable
-//! afterwards, but the other nodes must keep it.
+//! Nodes that start on a backup of their data directory. The other nodes must keep what the backup
+//! lacks.
 
-use super::super::faults::{repair_all, restart};
+use super::super::faults::restart;
 use super::super::ledger::PartitionId;
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::sim::Sim;
 use super::tools::DataDirectory;
-use crate::broker::configs::{BROKER, TOPIC};
+use crate::broker::configs::BROKER;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
-use thalweg_cluster::MIN_ISR_KEY;
 
 pub const DIVERGED: &str = "a node follows a voter whose metadata has diverged from its own";
 
-pub const AFTER_CRASH: &str = "backup: a leader lacks records of a follower that has crashed";
-pub const COMPACTED: &str = "backup: a leader lacks all records of a compacted follower";
 pub const STREAM_REUSED: &str = "backup: the only voter gives a stream to a second topic";
 pub const ONE_SHARD: &str = "backup: only one of a leader's shards lacks records";
-pub const MOVED_AWAY: &str = "backup: the follower that has the records is moved away";
-pub const RECONFIGURED: &str = "backup: the partition changes its set while the follower is down";
-pub const EVENTS: &[&str] = &[
-    AFTER_CRASH,
-    COMPACTED,
-    STREAM_REUSED,
-    ONE_SHARD,
-    MOVED_AWAY,
-    RECONFIGURED,
-];
-
-/// Longer than an election waits for the eligible replicas that are down.
-const ELECTION_WAIT: Span = Span::seconds(7);
+pub const EVENTS: &[&str] = &[STREAM_REUSED, ONE_SHARD];
 
 impl Run {
-    /// Starts a leader on a backup while its follower is down. The controller may not notice that.
+    /// Starts a leader on a backup that is too recent for the controller to notice. The cluster
+    /// must heal by itself, and set nothing aside.
     pub fn start_leader_on_backup(&mut self, random: &mut Random) -> Option<()> {
         let brokers = self.sim.brokers_with_victim(random)?;
-        let (follower, leader) = (brokers[0], brokers[1]);
-        if !self.sim.can_spare(leader) {
-            return Some(());
-        }
-        let policy = pick(random, &["delete", "compact"]);
-        let configs = [(MIN_ISR_KEY, "1"), ("cleanup.policy", policy)];
-        let id = self.create_on("backup", &[&[leader, follower]], &configs)?[0];
+        let (leader, replicas) = (brokers[0], &brokers[..3]);
+        let configs = [("cleanup.policy", pick(random, &["delete", "compact"]))];
+        let id = self.create_on("backup", &[replicas], &configs)?[0];
         self.heal()?;
-        let (stream, before) = (self.sim.place(id)?.stream, pick(random, &[0, 0, 2]));
-        self.write(id, before, 0)?;
+        self.write(id, pick(random, &[0, 0, 2]), 0)?;
         let backup = self.sim.copy_directory(leader);
         self.write(id, 2, 0)?;
 
-        let has_crashed = !random.one_in(4);
-        match has_crashed {
-            true if random.one_in(3) => self.sim.cluster.kill(follower),
-            true => self.sim.cut_power(follower),
-            false => self.sim.cluster.stop(follower),
-        }
-        if !has_crashed || !random.one_in(4) {
-            self.until_fenced(follower)?;
-        }
-        self.sim.cluster.kill(follower);
         self.sim.cluster.kill(leader);
         self.advance(Span::millis(pick(random, &[0, 700])));
         self.restore(leader, backup, id, random)?;
-        repair_all(&mut self.sim);
         restart(&mut self.sim, leader);
-        // A voter that notices its rollback does not vote, so there may be no controller yet.
-        let is_back = |sim: &mut Sim| sim.serves(leader) && sim.is_live(leader);
-        if self.wait_for(ELECTION_WAIT, |sim| {
-            is_back(sim) && sim.leader(id) == Some(leader)
-        }) {
-            let is_refilled = policy == "compact" && before == 0;
-            self.sim.tally.add(COMPACTED, u64::from(is_refilled));
-            (self.sim.tally).add(AFTER_CRASH, u64::from(has_crashed && !is_refilled));
-            self.change_without_follower(id, leader, random)?;
-        }
-
-        restart(&mut self.sim, follower);
-        self.until_registered(follower)?;
-        self.until("a node does not start", |run| is_back(&mut run.sim))?;
-        self.advance(Span::seconds(1));
-        self.elect_unclean(|_| true)?;
+        self.until_registered(leader)?;
         self.heal()?;
-        self.sim.check_kept(follower, id, stream);
+
+        let stream = self.sim.place(id)?.stream;
+        for node in replicas.iter().copied() {
+            self.sim.check_kept(node, id, stream);
+            assert_eq!(self.sim.offsets_set_aside(node, stream), [], "node {node}");
+        }
         self.delete_topic_of(id)
     }
 
@@ -101,33 +60,6 @@ impl Run {
             backup = self.sim.copy_directory(node).with_shard_of(backup, shard);
         }
         self.sim.mount(node, backup);
-        Some(())
-    }
-
-    /// May move the partition to other replica sets, which must remember that its leader lacks
-    /// records.
-    fn change_without_follower(
-        &mut self,
-        id: PartitionId,
-        leader: usize,
-        random: &mut Random,
-    ) -> Option<()> {
-        if random.one_in(3) {
-            let (topic, set) = (
-                self.sim.ledger.partitions[&id].topic.clone(),
-                self.sim.place(id)?.set,
-            );
-            self.set_config(TOPIC, &topic, "flush.messages", "1000")?;
-            let has_moved = |sim: &mut Sim| sim.place(id).is_some_and(|it| it.set != set);
-            let has_moved = self.wait_for(Span::millis(500), has_moved);
-            self.sim.tally.add(RECONFIGURED, u64::from(has_moved));
-        }
-        if random.one_in(2) {
-            self.reassign(&[id], &[leader])?;
-            let has_moved = |sim: &mut Sim| sim.only_on(leader).contains(&id);
-            let has_moved = self.wait_for(Span::seconds(2), has_moved);
-            self.sim.tally.add(MOVED_AWAY, u64::from(has_moved));
-        }
         Some(())
     }
 

@@ -10,6 +10,7 @@ pub mod cleanup;
 pub mod commands;
 pub mod coordinator;
 pub mod dead_leader;
+pub mod deposed;
 pub mod disks;
 pub mod elections;
 pub mod history;
@@ -50,6 +51,7 @@ const FINAL: &[(Feature, Procedure)] = &[
     (Feature::LongHistory, Run::outlive_many_epochs),
     (Feature::HiddenFault, Run::check_status_during_fault),
     (Feature::ScatteredElection, Run::elect_scattered_partitions),
+    (Feature::DeposedLeader, Run::depose_compacted_leader),
     (Feature::EmptyDirectory, Run::start_on_empty_directory),
     (Feature::OldDirectory, Run::start_leader_on_backup),
     (Feature::DeadLeader, Run::return_to_dead_leader),
@@ -67,6 +69,7 @@ pub const EVENTS: &[&[&str]] = &[
     commands::EVENTS,
     coordinator::EVENTS,
     dead_leader::EVENTS,
+    deposed::EVENTS,
     disks::EVENTS,
     elections::EVENTS,
     history::EVENTS,

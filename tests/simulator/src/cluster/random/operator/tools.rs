@@ -146,7 +146,9 @@ impl Run {
     pub fn call_any<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
         let sim = &mut self.sim;
         let mut brokers = Vec::from_iter(sim.scenario.controllers..sim.cluster.nodes);
-        brokers.retain(|node| sim.is_live(*node) && sim.cluster.serves(*node));
+        // A standalone node does not register.
+        let is_alone = sim.cluster.nodes == 1;
+        brokers.retain(|node| (is_alone || sim.is_live(*node)) && sim.cluster.serves(*node));
         let node = (!brokers.is_empty()).then(|| pick(&mut sim.random, &brokers))?;
         self.call(node, request, version)
     }

@@ -1,6 +1,5 @@
 //! Runs the procedures of `operator::backups` in fixed outlines.
 
-use super::super::copies::LAST_COPY_DELETED;
 use super::super::features::Feature;
 use super::super::outline::Outline;
 use super::super::stored::{check_noticed, check_reached};
@@ -8,24 +7,9 @@ pub use simulator::cluster::random::operator::backups::*;
 use thalweg_base::scale::Limit;
 
 #[test]
-fn a_follower_keeps_what_the_backup_of_its_leader_lacks() {
-    let outline = Outline::of(&[1; 5]).with(&[Feature::OldDirectory]);
-    let outline = outline.with_faults(&[]);
-    check_reached(&outline, &[AFTER_CRASH, COMPACTED]);
-    check_noticed(
-        &outline,
-        "a restarted leader has all records",
-        LAST_COPY_DELETED,
-    );
-}
-
-#[test]
-fn a_follower_that_is_moved_away_keeps_what_the_backup_of_one_shard_lacks() {
-    let outline = Outline::of(&[2; 5]).with(&[Feature::OldDirectory]);
-    check_reached(
-        &outline.with_faults(&[]),
-        &[ONE_SHARD, MOVED_AWAY, RECONFIGURED],
-    );
+fn a_leader_gets_back_what_the_backup_of_one_shard_lacks() {
+    let outline = Outline::of(&[2; 3]).with(&[Feature::OldDirectory]);
+    check_reached(&outline.with_faults(&[]), &[ONE_SHARD]);
 }
 
 #[test]

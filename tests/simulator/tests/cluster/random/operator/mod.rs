@@ -6,6 +6,7 @@ mod cleanup;
 mod commands;
 mod coordinator;
 mod dead_leader;
+mod deposed;
 mod disks;
 mod elections;
 mod history;
