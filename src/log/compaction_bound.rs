@@ -8,7 +8,6 @@ use super::cleanable::Compacted;
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetId;
-use thalweg_base::is_planted;
 use thalweg_journal::{Journal, StreamId};
 
 impl Partitions {
@@ -20,8 +19,7 @@ impl Partitions {
         let compacted = self.compacted.get(&stream);
         let former = self.damage.formerly_compacted.get(&stream);
         // Under an older leader, a log that is fetched again would be set aside as a whole.
-        let may_fetch = !self.has_older_nodes && !is_planted("a deposed leader's holes stay")
-            || compacted.is_some_and(|it| it.refill.is_copying);
+        let may_fetch = !self.has_older_nodes || compacted.is_some_and(|it| it.refill.is_copying);
         let must_fetch = may_fetch && self.has_missed_election(partition);
         let may_have_holes = compacted.is_some() || former > Some(&partition.log_start);
         may_have_holes.then(|| partition.end.plus(must_fetch.into()))

@@ -154,7 +154,7 @@ impl Reported {
             None => return false,
         };
         let was_deposed = partitions.unclean_epoch(stream) > follower.epochs.last().map(|it| it.0);
-        was_deposed && end < bound
+        was_deposed && end < bound && !is_planted("a deposed leader's holes stay")
     }
 
     /// Returns true if a log up to `end` may have keys whose tombstones the leader has dropped.

@@ -343,6 +343,7 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
         .map(|it| usize::from(it.0))
         .find(|it| *it != leader);
     let follower = follower.expect("there are two");
+    let set = cluster.set_of(TOPIC, 0).id;
     cluster.kill(follower);
     cluster.advance(Span::seconds(3));
     cluster.write_one("another key", None);
@@ -351,7 +352,6 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
         cluster.advance(Span::seconds(40));
     }
     damage(&mut cluster, leader);
-    let set = cluster.set_of(TOPIC, 0).id;
     let shard = cluster.net.world(leader).machine_mut(ShardId::ZERO);
     (shard.expect("it is up").parts_mut().replicas.partitions).filled(set);
 
