@@ -47,7 +47,6 @@ fn describe_nodes(
     context: RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let id = view.config.node.broker_id();
     let mut response = DescribeClusterResponse::default().with_controller_id((-1).into());
     let kind = request.endpoint_type;
     if kind != BROKERS {
@@ -60,7 +59,7 @@ fn describe_nodes(
         return response;
     }
     response.cluster_id = view.cluster_id();
-    response.controller_id = id.into();
+    response.controller_id = view.config.node.broker_id().into();
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = all_operations(ResourceType::Cluster);
     }
@@ -86,9 +85,11 @@ fn describe_nodes(
     let is_fenced = |node| {
         missed.contains(&node) || view.cluster_metadata().is_some_and(|it| !it.is_live(node))
     };
+    // A response before version 2 has no such field, and cannot be encoded if it is set.
+    let shows_fenced = context.to.version >= 2;
     let brokers = brokers.into_iter().map(|(id, endpoint)| {
         DescribeClusterBroker::default()
-            .with_is_fenced(NodeId::of_broker(id).is_some_and(is_fenced))
+            .with_is_fenced(shows_fenced && NodeId::of_broker(id).is_some_and(is_fenced))
             .with_broker_id(id.into())
             .with_host(endpoint.host)
             .with_port(i32::from(endpoint.port))
