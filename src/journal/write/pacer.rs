@@ -37,6 +37,10 @@ const LIMIT_PERCENTS: [u64; 3] = [80, 60, 60];
 /// The pause between groups is at most 1/32 of a window's stalled time: 1 ms if the device stalls
 /// for 6 ms in every 100 ms.
 const STALLED_TO_PAUSE: u64 = 32;
+/// `RATE_MIN` and `STALLED_TO_PAUSE` hold for up to this many shards on a device. They shrink in
+/// proportion for more, whose lowest limits would otherwise add up to more than the device's rate.
+const SHARDS_UNSCALED: u64 = 8;
+
 /// A new limit is dropped if less than this percentage of the entries gets through.
 const ENTRIES_PERCENT_MIN: u64 = 90;
 /// A limit delays the load if the journal reaches this percentage of it.
@@ -71,6 +75,8 @@ struct Limit {
 
 #[derive(Debug, Default)]
 pub struct Pacer {
+    /// The number of shards that write to the device, or 0 if it is unknown.
+    pub shards: u64,
     limit: Option<Limit>,
     holds_until: Ticks,
     window: Window,
@@ -85,6 +91,10 @@ pub struct Pacer {
     pub stalls: u64,
 }
 
+fn rate_min(shards: u64) -> u64 {
+    (RATE_MIN * SHARDS_UNSCALED).div_ceil(shards)
+}
+
 impl Window {
     /// Returns the groups per second.
     fn rate(self) -> u64 {
@@ -93,19 +103,20 @@ impl Window {
 
     /// Returns whether the device throttled this window and pacing could help. It cannot if entries
     /// did not share groups even during stalls, since the producer then waits for each response.
-    fn is_throttled(self) -> bool {
+    fn is_throttled(self, shards: u64) -> bool {
         self.stalls >= STALLS_MIN
-            && self.rate() > RATE_MIN
+            && self.rate() > rate_min(shards)
             && self.entries > self.groups + self.stalls
     }
 
     /// Returns the limit that follows this window after `in_a_row` throttled ones, if the stalls
     /// justify its pause.
-    fn lower_rate(self, in_a_row: usize, stalled_before: Span) -> Option<u64> {
-        let rate = (self.rate() * LIMIT_PERCENTS.get(in_a_row)? / 100).max(RATE_MIN);
-        let pause_max = self.stalled.min(stalled_before).0 / STALLED_TO_PAUSE;
+    fn lower_rate(self, in_a_row: usize, stalled_before: Span, shards: u64) -> Option<u64> {
+        let rate = (self.rate() * LIMIT_PERCENTS.get(in_a_row)? / 100).max(rate_min(shards));
+        let pause_max =
+            self.stalled.min(stalled_before).0 * shards / (STALLED_TO_PAUSE * SHARDS_UNSCALED);
         let is_short = Span::seconds(1).0 / rate <= pause_max;
-        (self.is_throttled() && is_short).then_some(rate)
+        (self.is_throttled(shards) && is_short).then_some(rate)
     }
 }
 
@@ -159,6 +170,7 @@ impl Pacer {
         window.entries = entries - std::mem::replace(&mut self.entries_before, entries);
         self.window_ends = Ticks((now.0 + 1).next_multiple_of(WINDOW.0));
         let stalled_before = std::mem::replace(&mut self.stalled_before, window.stalled);
+        let shards = self.shards.max(SHARDS_UNSCALED);
         let is_held = now < self.holds_until;
         let in_a_row = self.limit.map_or(0, |limit| limit.in_a_row);
         let has_slowed = self.limit.is_some_and(|limit| {
@@ -166,11 +178,11 @@ impl Pacer {
             let entries = window.entries + 3 * window.entries.isqrt();
             in_a_row > 0 && 100 * entries < ENTRIES_PERCENT_MIN * limit.throttled.entries
         });
-        if has_slowed || window.is_throttled() && in_a_row == LIMIT_PERCENTS.len() {
+        if has_slowed || window.is_throttled(shards) && in_a_row == LIMIT_PERCENTS.len() {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
             (self.limit, self.holds_until) = (None, now);
-        } else if let Some(rate) = window.lower_rate(in_a_row, stalled_before)
+        } else if let Some(rate) = window.lower_rate(in_a_row, stalled_before, shards)
             && (self.limit.is_some() || !is_held)
         {
             self.holds_until = now + HOLD;
