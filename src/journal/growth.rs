@@ -143,6 +143,19 @@ impl Growth {
         self.tail.limit
     }
 
+    /// Returns the tail cache's limit while `borrowed` bytes of the budget are used elsewhere. They
+    /// come first from what the caches have not grown into, unless memory is short.
+    #[inline]
+    pub fn tail_without(&self, borrowed: u64) -> u64 {
+        let unassigned = if self.pool.is_short() {
+            0
+        } else {
+            self.tail_available()
+        };
+        self.tail()
+            .saturating_sub(borrowed.saturating_sub(unassigned))
+    }
+
     pub fn cold(&self) -> u64 {
         self.cold.limit
     }

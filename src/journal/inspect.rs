@@ -1,9 +1,18 @@
 //! Journal introspection for `thalweg inspect`. Not on the data path.
 
+use std::collections::BTreeMap;
+
 use crate::format::group::{UNIT, rows};
+use crate::format::pages::Record;
+use crate::format::sorted::SortedHeader;
 use crate::format::superblock::Superblock;
+use crate::index::saved::SavedSegment;
 use crate::recovery::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, scan};
+use crate::recovery::sorted::header_at;
+use crate::recovery::sources::{FooterReader, Source, payload};
+use crate::sorting::policy::{RunTotals, possible_reason};
 use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::disk::Found;
 use thalweg_runtime::{Directory, FileId};
 
 use super::entry::{Index, Sequence, StreamId};
@@ -17,7 +26,7 @@ pub struct SegmentFacts {
     pub file: FileId,
     /// The segment's first write group.
     pub first: Sequence,
-    /// Bytes occupied by write groups.
+    /// Bytes occupied by write groups, or the length of a sorted file.
     pub used: ByteCount,
     /// Bytes of payloads and rows that some stream still retains.
     pub live: ByteCount,
@@ -25,6 +34,8 @@ pub struct SegmentFacts {
     pub indexed: bool,
     /// Whether write groups are still appended to the segment.
     pub open: bool,
+    /// Whether the file has the live entries by stream, instead of write groups.
+    pub sorted: bool,
 }
 
 /// A summary of one stream.
@@ -46,7 +57,7 @@ pub struct SegmentCheck {
     pub rows: u64,
     pub bytes: ByteCount,
     /// Positions of groups with a payload checksum mismatch, and of unreadable ranges that a valid
-    /// group follows.
+    /// group follows. In a sorted file, those of damaged headers, footer pages and payloads.
     pub bad: Vec<Position>,
     /// Entries with a payload checksum mismatch: stream, first index and exclusive end.
     pub spoilt: Vec<(StreamId, Index, Index)>,
@@ -57,6 +68,11 @@ pub struct SegmentCheck {
 pub fn incarnation_in(superblock: &[u8]) -> Option<u64> {
     let mut slots = superblock.chunks(UNIT).take(2);
     slots.find_map(|slot| Some(Superblock::read(slot)?.ok()?.incarnation))
+}
+
+/// Returns the length that a sorted file must have, or `None` if no such file starts with `front`.
+pub fn sorted_length_in(front: &[u8]) -> Option<u64> {
+    SortedHeader::read(front).map(|header| header.length.into())
 }
 
 impl Journal {
@@ -85,8 +101,49 @@ impl Journal {
             live: ByteCount(segment.live_bytes),
             indexed: segment.footer.is_some(),
             open: segment.number == open,
+            sorted: segment.sorted.is_some(),
         });
         facts.collect()
+    }
+
+    /// Returns whether a sealed segment is worth sorting. Reads its runs from `directory`.
+    pub fn is_sort_due(
+        &self,
+        directory: &mut dyn Directory,
+        segment: &SegmentFacts,
+    ) -> Result<bool, JournalError> {
+        let (catalog, settings) = (&self.writer.catalog, &self.writer.settings);
+        let known = catalog.segments.get(&segment.number);
+        let known = known.filter(|it| possible_reason(it, settings.segment_bytes).is_some());
+        let Some((known, footer)) = known.and_then(|it| Some((it, it.footer?))) else {
+            return Ok(false);
+        };
+        let saved = SavedSegment {
+            number: known.number,
+            file: known.file,
+            used: known.used,
+            first: known.first,
+            footer: known.footer,
+        };
+        // The reader must not read ahead beyond the runs.
+        let runs = Found {
+            file: known.file,
+            length: ByteCount(footer.page_at(footer.run_pages()).into()),
+        };
+        let source = Source::of(&saved, runs, false);
+        let mut reader = FooterReader::new(directory, settings.incarnation, &source, footer);
+        let mut totals = RunTotals::default();
+        for page in 0..footer.run_pages() {
+            let records = reader
+                .page(page)?
+                .and_then(|bytes| footer.records(page, bytes));
+            for record in records.unwrap_or_default() {
+                if let Record::Run(run) = record {
+                    totals.add(&run, known.number, catalog);
+                }
+            }
+        }
+        Ok(totals.reason(known, settings.segment_bytes).is_some())
     }
 
     /// Returns all streams, ordered by id.
@@ -120,6 +177,9 @@ impl Journal {
         let Some(found) = files.into_iter().find(|found| found.file == segment.file) else {
             return Ok(check);
         };
+        if let Some(header) = known.and_then(|it| it.sorted) {
+            return check_sorted(directory, found, header);
+        }
         let wanted = ScanFilter {
             after: Sequence(segment.first.0.saturating_sub(1)),
             ..ScanFilter::all(self.writer.settings.incarnation, segment.number)
@@ -145,6 +205,59 @@ impl Journal {
         }
         Ok(check)
     }
+}
+
+/// Verifies both headers, both footers and all payloads of a sorted file.
+fn check_sorted(
+    directory: &mut dyn Directory,
+    found: Found,
+    header: SortedHeader,
+) -> Result<SegmentCheck, JournalError> {
+    let mut check = SegmentCheck {
+        rows: header.footer.rows.into(),
+        bytes: ByteCount(header.length.into()),
+        ..SegmentCheck::default()
+    };
+    let source = Source::of_sorted(header, found, false);
+    let mut rows = BTreeMap::new();
+    for footer in header.footers() {
+        let mut reader = FooterReader::new(directory, header.incarnation, &source, footer);
+        reader.second = None;
+        for page in 0..footer.pages() {
+            let Some(records) = reader
+                .page(page)?
+                .and_then(|bytes| footer.records(page, bytes))
+            else {
+                check.bad.push(Position(footer.page_at(page).into()));
+                continue;
+            };
+            for record in records {
+                if let Record::Row(_, record) = record
+                    && record.row.length > 0
+                {
+                    rows.insert(record.at, record.row);
+                }
+            }
+        }
+    }
+    let mut reader = Reader::new(directory, found);
+    for (at, row) in rows {
+        if payload(&mut reader, &row, at)?.is_none() {
+            check.bad.push(Position(at.into()));
+            check.spoilt.extend(
+                row.kind
+                    .is_data()
+                    .then(|| (row.stream, row.first, row.end())),
+            );
+        }
+    }
+    for at in header.positions() {
+        if header_at(&mut reader, at.0)? != Some(header) {
+            check.bad.push(at);
+        }
+    }
+    check.bad.sort_unstable();
+    Ok(check)
 }
 
 /// Returns the entries with a payload checksum mismatch in a group whose header and table are

@@ -1,20 +1,20 @@
 //! The journal's public API: stage, write, flush, read, trim and truncate.
 
 use crate::cleaning::cleaner::{Cleaner, Context};
-use crate::cleaning::recount::{Recount, later_parts};
+use crate::cleaning::recount::Recount;
 use crate::files::next::{FilesFound, Need};
 use crate::format::group::{HEAD_BYTES_MAX, Kind, Row, group_bytes};
 use crate::index::segment::SegmentIndex;
-use crate::index::streams::Stream;
 use crate::read::plan::Query;
 use crate::read::reads::Reads;
 use crate::recovery::boot::BootReader;
 use crate::recovery::recover::recover;
+use crate::sorting::sorter::Sorter;
 use crate::write::buffer::CopyNumber;
 use crate::write::writer::{REMOVALS_SHARE, Start, Writer};
 use thalweg_base::crc::crc32c;
 use thalweg_base::limits::STAGED_BYTES_MAX;
-use thalweg_base::{ByteCount, Now, Ticks};
+use thalweg_base::{Now, Ticks};
 use thalweg_runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace, FileId};
 
 use super::damage::{Damage, LostRange};
@@ -23,8 +23,8 @@ use super::error::JournalError;
 use super::growth::Growth;
 use super::memory::Memory;
 use super::requests::{
-    Extent, ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, ScrubSettings, SearchRequest,
-    Settings, Snapshots,
+    ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, ScrubSettings, SearchRequest,
+    Settings, Snapshots, SortSettings,
 };
 use super::scrub::Scrub;
 use super::tickets::Tickets;
@@ -34,9 +34,10 @@ pub struct Journal {
     pub(super) writer: Writer,
     pub(super) reads: Reads,
     pub(super) cleaner: Cleaner,
+    pub(super) sorter: Sorter,
     pub(super) scrub: Scrub,
-    recount: Recount,
-    memory: Memory,
+    pub(super) recount: Recount,
+    pub(super) memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
     /// What `note_missing_segments` has yet to store.
@@ -94,6 +95,7 @@ impl Journal {
             writer,
             reads: Reads::new(settings),
             cleaner: Cleaner::default(),
+            sorter: Sorter::default(),
             scrub: Scrub::default(),
             recount: Recount::default(),
             memory: Memory::new(growth, indexed_from),
@@ -206,6 +208,11 @@ impl Journal {
     /// with O_DSYNC) or needs a flush. For benchmarks; the defaults are in `limits`.
     pub fn tune(&mut self, groups_in_flight: usize, writes_durable: bool) {
         self.writer.tune(groups_in_flight, writes_durable);
+    }
+
+    /// Sets how many shards, including this one, share the device's operations per second.
+    pub fn share_device(&mut self, shards: usize) {
+        self.writer.pacer.shards = shards as u64;
     }
 
     /// Lets the cache grow to its limit with entries that no reader has requested yet.
@@ -384,6 +391,10 @@ impl Journal {
             if self.scrub.is_active {
                 self.scrub.step(writer, reads);
             }
+            self.memory.limit_open_index(writer);
+        }
+        if self.sorter.is_active() {
+            self.sorter.step(writer, reads, tickets, disk);
         }
         reads.submit(
             &writer.catalog,
@@ -407,7 +418,8 @@ impl Journal {
         }
         writer.flush_written(now, tickets, disk);
         writer.write_groups(now, tickets, disk);
-        self.memory.shrink(now, writer, reads);
+        self.memory
+            .shrink(now, self.sorter.memory_bytes(), writer, reads);
         writer.write_superblock(tickets, disk);
         writer.submit_reads(disk);
         writer.write_zeroes(tickets, disk);
@@ -427,13 +439,32 @@ impl Journal {
         self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.catalog, streams)
     }
 
+    /// Selects the sealed segments to sort by stream; call every few seconds.
+    pub fn sort(&mut self, settings: SortSettings, now: Now) {
+        self.writer.now = now.ticks;
+        let exempt = &self.cleaner.exempt_segments;
+        self.sorter.survey(settings, exempt, &mut self.writer);
+    }
+
+    /// Returns whether a read of `stream` at `from` is likely to go to a sorted file. Few long
+    /// reads are then much cheaper than many short ones.
+    pub fn reads_sorted_file(&self, stream: StreamId, from: Index) -> bool {
+        let catalog = &self.writer.catalog;
+        let part = catalog
+            .streams
+            .get(stream)
+            .and_then(|it| it.parts.get(it.part_at(from)?));
+        let segment = part.and_then(|part| catalog.segments.get(&part.lowest()));
+        segment.is_some_and(|it| it.sorted.is_some() && !it.has_tail_cache_index())
+    }
+
     /// Handles the completion of one of this journal's disk operations.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let Some(done) = self.writer.scheduler.completed(done) else {
             return;
         };
         let left = self.reads.completed(&mut self.writer.read_view(), done);
-        if let Some(done) = left {
+        if let Some(done) = left.and_then(|done| self.sorter.completed(&mut self.writer, done)) {
             self.writer.completed(now, done);
         }
     }
@@ -457,7 +488,8 @@ impl Journal {
 
     /// Returns whether background work is ready, so the next turn should run without waiting.
     pub fn rewrites_on(&self) -> bool {
-        (self.cleaner.wants_turn(&self.writer) || self.recount.wants_turn(&self.reads))
+        let is_cleaning = self.cleaner.wants_turn(&self.writer) || self.sorter.wants_turn;
+        (is_cleaning || self.recount.wants_turn(&self.reads))
             && self.writer.is_running()
             && !self.writer.is_closing()
     }
@@ -487,7 +519,7 @@ impl Journal {
     /// in flight. After `close`, the clean stop must be recorded too. A failed journal is idle once
     /// all its disk operations have completed.
     pub fn is_idle(&self) -> bool {
-        !self.reads.is_busy() && self.writer.is_quiescent()
+        !self.reads.is_busy() && !self.sorter.is_busy() && self.writer.is_quiescent()
     }
 
     /// Starts a read. Returns the result if the data is in memory; otherwise `take_finished` will.
@@ -532,54 +564,6 @@ impl Journal {
     pub fn range(&self, stream: StreamId) -> Option<(Index, Index)> {
         let stream = self.writer.catalog.streams.get(stream)?;
         Some((stream.first, stream.end))
-    }
-
-    /// Estimates the most bytes and entries that a read of `stream` from `from` on can return. The
-    /// part that holds `from` counts whole; the size of one that was split is itself an estimate.
-    pub fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
-        let stream = self.writer.catalog.streams.get(stream);
-        let parts = stream.map_or(&[][..], |stream| &stream.parts[..]);
-        let parts = &parts[parts.partition_point(|part| part.end <= from)..];
-        let bytes = parts.iter().map(|part| part.bytes).sum();
-        let entries = parts.iter().map(|part| part.rows as usize).sum();
-        (ByteCount(bytes), entries)
-    }
-
-    /// Returns the retained payload bytes of `stream`, excluding padding and tables.
-    pub fn stream_bytes(&self, stream: StreamId) -> ByteCount {
-        let stream = self.writer.catalog.streams.get(stream);
-        ByteCount(stream.map_or(0, Stream::bytes))
-    }
-
-    /// Returns a lower bound on the bytes that `stream` has without its oldest part.
-    pub fn bytes_after_oldest_extent(&self, stream: StreamId) -> ByteCount {
-        let exact = later_parts(stream, &self.writer.catalog).filter(|part| part.is_exact);
-        ByteCount(exact.map(|part| part.bytes).sum())
-    }
-
-    /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.
-    pub fn recount(&mut self, stream: StreamId) {
-        self.recount.request(stream, &self.writer);
-    }
-
-    /// Returns the oldest part of `stream`, and whether it is in a sealed segment.
-    pub fn oldest_extent(&self, stream: StreamId) -> Option<(Extent, bool)> {
-        let stream = self.writer.catalog.streams.get(stream)?;
-        let part = stream.parts.first()?;
-        let extent = part.extent(stream.first);
-        Some((extent, part.segment != self.writer.open_segment()))
-    }
-
-    /// Returns the end of the prefix of `stream` that is older than `time`, if its oldest part is
-    /// in the open segment. Such a part may grow for years and never expire as a whole.
-    pub fn old_until(&self, stream: StreamId, time: i64) -> Option<Index> {
-        let catalog = &self.writer.catalog;
-        let stream = catalog.streams.get(stream)?;
-        let open = self.writer.open_segment();
-        let part = stream.parts.first().filter(|part| part.segment == open)?;
-        let index = catalog.segments.get(&open)?.index.as_ref()?;
-        let run = index.run_of(stream.id, part.run, stream.first)?;
-        Some(index.old_until(run, stream.first, time))
     }
 
     /// Schedules a free-space query and a search for segments to clean. Call every few seconds.

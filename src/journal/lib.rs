@@ -6,8 +6,8 @@
 //!
 //! `write` appends entries in groups to the segment files that `files` prepares. `index` tracks
 //! where each entry is, and `read` serves reads from it. `recovery` rebuilds the index at startup,
-//! `cleaning` reclaims space, `scheduler` shares the device among them, and `format` defines the
-//! on-disk layout.
+//! `sorting` orders sealed segments by stream, `cleaning` reclaims space, `scheduler` shares the
+//! device among them, and `format` defines the on-disk layout.
 //!
 //! Invariant: `flushed <= written <= staged`.
 //! Start reading at `entry`, then `Journal::stage` and `Journal::end_turn`. A batch is flushed by
@@ -24,6 +24,7 @@ pub mod error;
 pub mod journal;
 
 mod damage;
+mod extents;
 mod growth;
 mod inspect;
 mod memory;
@@ -31,7 +32,6 @@ mod metrics;
 mod peek;
 mod replace;
 mod requests;
-mod rewritable;
 mod scheduler;
 mod scrub;
 mod tailing;
@@ -48,6 +48,7 @@ mod read;
 mod recovery;
 
 mod cleaning;
+mod sorting;
 
 #[doc(hidden)]
 pub mod compat;
@@ -58,14 +59,15 @@ mod tests;
 pub use damage::{Damage, LostRange};
 pub use entry::{Entry, EntryHead, Index, Note, Placed, Sequence, Slice, StreamId, Term};
 pub use error::JournalError;
+pub use extents::Reach;
 pub use index::changes::{ChangedStreams, Generation};
-pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts, incarnation_in};
+pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts, incarnation_in, sorted_length_in};
 pub use journal::Journal;
 pub use requests::{
     Extent, FIRST_COPY, READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay,
-    RewriteRequest, Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
+    RewriteRequest, Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, SortSettings,
+    UNCACHED, VERIFY,
 };
-pub use rewritable::Reach;
 pub use scrub::{ScrubRange, Scrubbed};
 pub use tailing::{TailEntry, TailGroup};
 pub use write::buffer::CopyNumber;

@@ -6,10 +6,17 @@ use thalweg_base::{Now, Ticks};
 
 use super::growth::{Demand, Growth};
 
+/// With sorting, a segment is sealed early when its index exceeds 1/8 of the cache, provided that
+/// 1/8 of its file is used. The sorter then frees the rest of the file.
+const OPEN_INDEX_SHARE: u64 = 8;
+const SEALED_SHARE_MIN: u64 = 8;
+
 /// Sizing and eviction state of the journal's read caches.
 #[derive(Debug)]
 pub(super) struct Memory {
     pub growth: Growth,
+    /// The bytes of the cache's budget that held no records at the end of the last turn.
+    pub borrowed: u64,
     /// Bytes evicted from the tail cache in the last turn, other than those of freed segments.
     evicted: u64,
     /// Segments below this one have no index in memory.
@@ -20,6 +27,7 @@ impl Memory {
     pub fn new(growth: Growth, indexed_from: u32) -> Self {
         Self {
             growth,
+            borrowed: 0,
             evicted: 0,
             indexed_from,
         }
@@ -30,8 +38,9 @@ impl Memory {
         self.growth.wake_at()
     }
 
-    /// Evicts the oldest groups, indexes and pages that exceed their limits.
-    pub fn shrink(&mut self, now: Now, writer: &mut Writer, reads: &mut Reads) {
+    /// Evicts the oldest groups, indexes and pages that exceed their limits. The open segment's
+    /// index, the ranges being read and the `sorter_bytes` are charged to the tail cache.
+    pub fn shrink(&mut self, now: Now, sorter_bytes: u64, writer: &mut Writer, reads: &mut Reads) {
         let (cold_full, cold_reread) = reads.windows.take_demand();
         let demand = Demand {
             tail_evicted: self.evicted,
@@ -44,13 +53,14 @@ impl Memory {
         reads.windows.set_limit(self.growth.cold());
         let chunk_bytes = writer.settings.chunk_bytes;
         writer.cache.pack(self.growth.pool(), chunk_bytes);
+        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes;
         self.evict_groups(writer);
         reads.shrink(writer.settings.index_cache_bytes.0);
         self.evict_indexes(writer);
     }
 
     fn evict_groups(&mut self, writer: &mut Writer) {
-        let limit = self.growth.tail();
+        let limit = self.growth.tail_without(self.borrowed);
         let unwritten = writer.unwritten_from();
         self.evicted = 0;
         while writer.cache.bytes() + writer.catalog.index_bytes > limit {
@@ -59,9 +69,27 @@ impl Memory {
                 break;
             }
             // A larger cache would only keep more deleted records.
-            if oldest.is_some_and(|it| writer.catalog.segments.contains_key(&it.segment)) {
-                self.evicted += before - writer.cache.bytes();
+            let Some(segment) = oldest.and_then(|it| writer.catalog.segments.get(&it.segment))
+            else {
+                continue;
+            };
+            self.evicted += before - writer.cache.bytes();
+            if segment.has_tail_cache_index() {
+                writer.catalog.drop_index(segment.number);
             }
+        }
+    }
+
+    /// Seals the open segment if its index has outgrown its share of the cache.
+    #[inline]
+    pub fn limit_open_index(&self, writer: &mut Writer) {
+        let bytes_max = writer.settings.cache_bytes.0 / OPEN_INDEX_SHARE;
+        if self.borrowed > bytes_max
+            && writer.is_sorting()
+            && open_index_bytes(writer) > bytes_max
+            && u64::from(writer.horizon().at) >= writer.settings.segment_bytes.0 / SEALED_SHARE_MIN
+        {
+            writer.end_segment();
         }
     }
 
@@ -81,4 +109,11 @@ impl Memory {
             self.indexed_from += 1;
         }
     }
+}
+
+#[inline]
+fn open_index_bytes(writer: &Writer) -> u64 {
+    let open = writer.catalog.segments.last_key_value();
+    let index = open.and_then(|(_, segment)| segment.index.as_ref());
+    index.map_or(0, |index| index.filled_bytes())
 }

@@ -65,6 +65,30 @@ static COLD: Metric = Metric::gauge(
     "Memory used by data that was read from disk for lagging readers and is cached.",
 );
 static SEGMENTS: Metric = Metric::gauge("thalweg_journal_segments", "Segments on the disk.");
+static SORTED: Metric = Metric::gauge(
+    "thalweg_journal_sorted_segments",
+    "Segments whose records are sorted by partition.",
+);
+static SORT_DUE: Metric = Metric::gauge(
+    "thalweg_journal_sort_due_bytes",
+    "Live bytes of the segments that the sorter has yet to examine or to sort.",
+);
+static SORTING: Metric = Metric::gauge(
+    "thalweg_journal_sorting",
+    "1: segments are sorted when due. 0: that is turned off, or paused by low space or an error.",
+);
+static SORT_WRITTEN: Metric = Metric::counter(
+    "thalweg_journal_sort_written_bytes_total",
+    "Bytes that the sorter has written, indexes included.",
+);
+static SORT_FAILURES: Metric = Metric::counter(
+    "thalweg_journal_sort_failures_total",
+    "Times that the sorter could not read a segment or write its sorted file.",
+);
+static BORROWED: Metric = Metric::gauge(
+    "thalweg_cache_borrowed_bytes",
+    "Memory of the cache's budget that is used by segment indexes, disk reads and the sorter.",
+);
 static SCRUBBED: Metric = Metric::counter(
     "thalweg_scrub_bytes_total",
     "Stored bytes that the scrub has read and checked.",
@@ -121,6 +145,15 @@ impl Journal {
         whole(&CACHE, self.writer.cache.bytes());
         whole(&COLD, self.reads.windows.bytes());
         whole(&SEGMENTS, self.writer.catalog.segments.len() as u64);
+        whole(&SORTED, self.sorter.counts.segments);
+        whole(&SORT_DUE, self.sorter.counts.due_bytes);
+        whole(&SORTING, self.writer.is_sorting().into());
+        whole(&SORT_WRITTEN, self.sorter.counts.written_bytes);
+        whole(&SORT_FAILURES, self.sorter.counts.failures);
+        whole(
+            &BORROWED,
+            self.memory.borrowed + self.writer.catalog.index_bytes,
+        );
         whole(&SCRUBBED, self.scrub.read_bytes);
         whole(&SCRUB_PASSES, self.scrub.passes);
         whole(&DAMAGED_READS, self.reads.damaged);

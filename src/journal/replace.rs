@@ -150,8 +150,11 @@ impl Journal {
         let parts = known.parts.iter();
         for part in parts.filter(|it| it.first < until && from < it.end) {
             known.stale_below = known.stale_below.max(part.segment + 1);
-            // The cleaner may try the segment again.
+            // The cleaner and the sorter may try the segment again.
             self.cleaner.stuck.retain(|it| *it != part.segment);
+            if let Some(segment) = catalog.segments.get_mut(&part.segment) {
+                segment.sort.retry_at = None;
+            }
         }
         if let Some(number) = known.part_at(from)
             && known.parts[number].first < from

@@ -47,6 +47,15 @@ pub struct ScrubSettings {
     pub bytes_per_second_max: u64,
 }
 
+/// Whether and when sealed segments are replaced by files that are sorted by stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SortSettings {
+    /// The first sorted file raises the journal's format to version 3.
+    pub is_enabled: bool,
+    /// How long a segment's live bytes must be steady before it is sorted.
+    pub delay: Span,
+}
+
 /// Recovery callbacks that rebuild the caller's state. Each stream gets `restored` first, if it has
 /// a checkpoint, and then its later events in order.
 pub trait Replay {
@@ -114,6 +123,16 @@ pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 
 /// The token of `Journal::load_index`.
 pub(super) const PEEK: ReadToken = ReadToken(u64::MAX - 19);
+
+/// The token of the read that confirms damage which the sorter has found. Its result is dropped.
+pub(super) const RECHECK: ReadToken = ReadToken(u64::MAX - 22);
+
+impl ReadToken {
+    /// Returns whether the read checks what the device has stored, and so bypasses the caches.
+    pub(super) fn checks_device(self) -> bool {
+        matches!(self, VERIFY | READ_BACK | SCRUB | RECHECK)
+    }
+}
 
 /// A read from the entry containing `from` up to `until` (exclusive), limited by `bytes_max` and
 /// `entries_max`. With `first_whole`, the first entry is returned whatever its size.

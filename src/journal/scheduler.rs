@@ -3,7 +3,7 @@
 //! A device serves its requests more or less in order, so a write group waits for whatever was
 //! submitted before it. While groups are being written, the scheduler therefore limits the bytes
 //! of background I/O in flight, and divides large reads into steps. This covers the reads of
-//! lagging consumers, catch-up, moves, cleaning and the scrub, and footers and zeroes.
+//! lagging consumers, catch-up, moves, cleaning and the scrub, and sorting, footers and zeroes.
 //!
 //! The limit rises to the bytes of the groups in flight. So producers that saturate the device
 //! cannot starve a follower that catches up, or the cleaner that frees their space. A journal
@@ -32,6 +32,12 @@ pub struct Read {
     done: Option<Block>,
 }
 
+/// A background operation that waits for the device.
+enum Queued {
+    Read(Read),
+    Write(DiskOp),
+}
+
 /// A background operation in flight.
 struct InFlight {
     bytes: u64,
@@ -40,8 +46,8 @@ struct InFlight {
 }
 
 pub struct Scheduler {
-    /// Reads that wait for the device. They take turns after each step.
-    queue: VecDeque<Read>,
+    /// Operations take turns after each step.
+    queue: VecDeque<Queued>,
     in_flight: IdMap<Ticket, InFlight>,
     /// The sum of the costs of `in_flight`.
     cost: u64,
@@ -84,7 +90,12 @@ impl Scheduler {
 
     /// Queues a read until the next `submit_reads`.
     pub fn enqueue(&mut self, read: Read) {
-        self.queue.push_back(read);
+        self.queue.push_back(Queued::Read(read));
+    }
+
+    /// Queues a write of at most one step, which takes its turn among the reads.
+    pub fn enqueue_write(&mut self, op: DiskOp) {
+        self.queue.push_back(Queued::Write(op));
     }
 
     pub fn has_queued(&self) -> bool {
@@ -106,20 +117,29 @@ impl Scheduler {
         self.submit(op, bytes, None, disk);
     }
 
-    /// Submits the queued reads that fit beside `group_bytes` of write groups in flight. If any
-    /// read stays queued, another operation is in flight, whose completion brings the next call.
+    /// Submits the queued operations that fit beside `group_bytes` of write groups in flight. If
+    /// one stays queued, another operation is in flight, whose completion brings the next call.
     pub fn submit_reads(&mut self, now: Ticks, group_bytes: u64, disk: &mut Vec<DiskOp>) {
         let step = BACKGROUND_BYTES_MAX.0;
         let limit = match now < self.limited_until {
             true => group_bytes.max(step),
             false => u64::MAX,
         };
-        while let Some(read) = self.queue.pop_front() {
-            let (done, free) = (read.done_bytes(), limit.saturating_sub(self.cost));
+        while let Some(queued) = self.queue.pop_front() {
+            let free = limit.saturating_sub(self.cost);
+            let read = match queued {
+                Queued::Read(read) => read,
+                Queued::Write(op) if step <= free => {
+                    self.submit_write(op, disk);
+                    continue;
+                }
+                Queued::Write(_) => return self.queue.push_front(queued),
+            };
+            let done = read.done_bytes();
             let bytes = match read.length - done {
                 left if left.max(COST_MIN) <= free => left,
                 _ if step <= free => free / step * step,
-                _ => return self.queue.push_front(read),
+                _ => return self.queue.push_front(Queued::Read(read)),
             };
             let op = DiskOp::Read {
                 ticket: read.ticket,
@@ -169,7 +189,7 @@ impl Scheduler {
         if (step.filled() as u64) < bytes || read.done_bytes() == read.length {
             return read.done;
         }
-        self.queue.push_back(read);
+        self.queue.push_back(Queued::Read(read));
         None
     }
 }

@@ -20,6 +20,7 @@ mod rewriting;
 mod scheduled;
 mod serve;
 mod sizes;
+mod sorting;
 mod space;
 mod starts;
 mod tailing;

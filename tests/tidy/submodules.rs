@@ -35,11 +35,11 @@ const LAYERED: &[Layered] = &[
             ("settings", "logs values config_file data_dir machine peers"),
             ("security", "config_file data_dir settings"),
             ("http", "machine settings bind security"),
+            ("offline", "data_dir"),
             (
                 "doctor",
-                "sockets config_file data_dir machine peers settings security",
+                "sockets config_file data_dir machine peers settings security offline",
             ),
-            ("offline", "data_dir"),
         ],
     },
     Layered {
@@ -54,6 +54,7 @@ const LAYERED: &[Layered] = &[
             ("read", "format index"),
             ("recovery", "format index read"),
             ("cleaning", "format index files write read"),
+            ("sorting", "format index files write read cleaning"),
         ],
     },
     Layered {

@@ -1,5 +1,6 @@
 //! The segment cleaner: relocates the few live entries of old segments to the tail, so that one
-//! long-lived entry does not pin a whole segment.
+//! long-lived entry does not pin a whole segment. While the sorter runs, the cleaner takes only the
+//! segments that are too sparse or too damaged for it.
 //!
 //! Entries are read through the normal read path and staged again as `Moved`, with the same stream,
 //! index and term. The old segment is then freed like one whose streams were all trimmed. Padding
@@ -304,22 +305,26 @@ impl Cleaner {
     ) -> impl Iterator<Item = &'a Segment> {
         let sealed = writer.catalog.segments.range(..writer.replay_from());
         let segments = sealed.map(|(_, segment)| segment);
-        segments.filter(|segment| segment.parts > 0 && !excluded.contains(&segment.number))
+        segments.filter(|segment| segment.parts > 0 && !is_excluded(segment, excluded, writer))
     }
 
-    /// Selects victims: the segment with the fewest live bytes, if it is sparse or total waste is
+    /// Selects victims: the segment with the lowest live share, if it is sparse or total waste is
     /// high, and the sparse segments that follow it.
     fn select_victims(&self, writer: &Writer) -> Option<Victims> {
-        let whole = writer.settings.segment_bytes.0;
+        let length = |segment: &Segment| segment.file_bytes(writer.settings.segment_bytes);
         let mut excluded: BTreeSet<u32> = self.stuck.iter().copied().collect();
         if !writer.files.is_disk_full() {
             excluded.extend(&self.exempt_segments);
         }
         let candidates = || self.candidates(&excluded, writer);
-        let sparsest = candidates().min_by_key(|segment| segment.live_bytes)?;
+        let by_share = |a: &&Segment, b: &&Segment| {
+            (a.live_bytes * length(b)).cmp(&(b.live_bytes * length(a)))
+        };
+        let sparsest = candidates().min_by(by_share)?;
+        let whole = length(sparsest);
         let sealed = candidates().count();
-        let live: u64 = candidates().map(|s| s.live_bytes.min(whole)).sum();
-        let all = sealed as u64 * whole;
+        let live: u64 = candidates().map(|it| it.live_bytes.min(length(it))).sum();
+        let all: u64 = candidates().map(length).sum();
         let sparse = sparsest.live_bytes < whole / ALWAYS_CLEAN_BELOW_ONE_IN;
         let much_is_dead = sealed >= SEALED_MIN && all - live > all / DEAD_SHARE;
         // Padding, footers and checkpoints limit how dense a segment can get, so a half-live
@@ -502,6 +507,13 @@ impl Cleaner {
     }
 }
 
+/// Returns whether a segment is one of the `excluded`, or is left to the sorter.
+fn is_excluded(segment: &Segment, excluded: &BTreeSet<u32>, writer: &Writer) -> bool {
+    let is_sortable =
+        segment.footer.is_some() && segment.is_sortable(writer.settings.segment_bytes);
+    is_sortable && writer.is_sorting() || excluded.contains(&segment.number)
+}
+
 /// Extends the victim range over the following sparse segments, so that the states of split streams
 /// are staged once for all. Their live data must fit in half a segment, so that cleaning frees more
 /// than it uses.
@@ -511,8 +523,10 @@ fn with_neighbours(sparsest: &Segment, excluded: &BTreeSet<u32>, writer: &Writer
     let (mut last, mut live) = (sparsest.number, sparsest.live_bytes);
     for (number, segment) in writer.catalog.segments.range(following) {
         live += segment.live_bytes;
-        let is_sparse = segment.live_bytes < whole / ALWAYS_CLEAN_BELOW_ONE_IN && live <= whole / 2;
-        if !is_sparse || excluded.contains(number) {
+        let length = segment.file_bytes(writer.settings.segment_bytes);
+        let is_sparse =
+            segment.live_bytes < length / ALWAYS_CLEAN_BELOW_ONE_IN && live <= whole / 2;
+        if !is_sparse || is_excluded(segment, excluded, writer) {
             break;
         }
         last = *number;

@@ -40,6 +40,6 @@ fn free(number: u32, writer: &mut Writer, reads: &mut Reads) -> bool {
     if !writer.free_segment(number) {
         return false;
     }
-    reads.windows.forget_segment(number);
+    reads.forget_segment(number);
     true
 }

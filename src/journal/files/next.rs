@@ -224,6 +224,17 @@ impl Files {
         self.spares.add_used(file);
     }
 
+    /// Queues a file that cannot be recycled for deletion.
+    pub fn add_obsolete(&mut self, file: FileId) {
+        self.spares.add_obsolete(file);
+    }
+
+    /// Returns a file number that is not in use.
+    pub fn new_file(&mut self) -> FileId {
+        self.next_file += 1;
+        FileId(self.next_file - 1)
+    }
+
     /// Returns whether a file operation is in flight.
     pub fn is_busy(&self) -> bool {
         !self.in_flight.is_empty()
@@ -321,7 +332,7 @@ impl Files {
     }
 
     /// Returns whether free space is so low that a released file might not be obtained again.
-    fn is_space_low(&self) -> bool {
+    pub fn is_space_low(&self) -> bool {
         let min = self.reserve_bytes.0 + SHORT_SEGMENTS * self.segment_bytes.0;
         self.space.is_some_and(|space| space.usable.0 < min)
     }
@@ -357,10 +368,7 @@ impl Files {
         match self.spares.take() {
             Some(Spare::Used(file)) => (file, used_head(whole)),
             Some(Spare::Found(file)) => (file, whole),
-            None => {
-                self.next_file += 1;
-                (FileId(self.next_file - 1), whole)
-            }
+            None => (self.new_file(), whole),
         }
     }
 

@@ -37,6 +37,8 @@ pub struct Spares {
     found: Vec<FileId>,
     /// Files whose preparation failed, and which may lack some blocks.
     failed: Vec<FileId>,
+    /// Sorted files that are no longer needed. They are deleted, because of their length.
+    obsolete: VecDeque<FileId>,
     /// The start times of segments within the last `JOURNAL_SPARES_SPAN`.
     begun: VecDeque<Ticks>,
     /// When the newest segment was started, or the journal was opened.
@@ -55,6 +57,7 @@ impl Spares {
             used: VecDeque::new(),
             found,
             failed: Vec::new(),
+            obsolete: VecDeque::new(),
             begun: VecDeque::new(),
             begun_last: now,
             awaited_until: now + JOURNAL_SPARES_SPAN,
@@ -80,6 +83,11 @@ impl Spares {
     /// Adds the file of a freed segment, or a prepared file that is not needed.
     pub fn add_used(&mut self, file: FileId) {
         self.used.push_back(file);
+    }
+
+    /// Adds a file that is to be deleted.
+    pub fn add_obsolete(&mut self, file: FileId) {
+        self.obsolete.push_back(file);
     }
 
     /// Adds a file whose preparation failed.
@@ -129,10 +137,11 @@ impl Spares {
         let min = usize::from(now < self.awaited_until);
         let kept = self.begun.len().min(kept_max).max(min);
         let due = kept_max == 0 || now >= self.remove_at;
-        if self.removing || !due || self.len() <= kept {
+        if self.removing || !due || self.len() <= kept && self.obsolete.is_empty() {
             return None;
         }
-        let file = self.take_other().or_else(|| self.used.pop_back())?;
+        let file = self.obsolete.pop_front().or_else(|| self.take_other());
+        let file = file.or_else(|| self.used.pop_back())?;
         self.removing = true;
         Some(file)
     }
@@ -145,6 +154,9 @@ impl Spares {
 
     /// Returns when `remove` may next return a file, or `None` if that takes another event.
     pub fn wake_at(&self) -> Option<Ticks> {
+        if !self.removing && !self.obsolete.is_empty() {
+            return Some(self.remove_at);
+        }
         if self.removing || self.len() == 0 {
             return None;
         }

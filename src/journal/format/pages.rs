@@ -13,6 +13,8 @@
 //! Row: as in a group's table (64), the payload's position in the segment (4), its number in
 //! staging order (4).
 
+use std::ops::Range;
+
 use crate::entry::{Index, StreamId};
 use thalweg_base::crc::crc32c;
 
@@ -27,7 +29,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"TWF1");
 const PAGE_HEADER_BYTES: usize = 64;
 pub const RUNS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / RUN_BYTES) as u32;
 pub const ROWS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / FOOTER_ROW_BYTES) as u32;
-/// Footer pages are read in aligned batches of this many.
+/// Footer pages are read in batches of this many, unless a read knows how many it needs.
 pub const PAGES_PER_READ: u32 = 16;
 
 /// The position of a segment's footer and its numbers of runs and rows.
@@ -39,7 +41,7 @@ pub struct Footer {
 }
 
 impl Footer {
-    fn run_pages(self) -> u32 {
+    pub fn run_pages(self) -> u32 {
         self.runs.div_ceil(RUNS_PER_PAGE)
     }
 
@@ -49,6 +51,25 @@ impl Footer {
 
     pub fn bytes(self) -> u64 {
         u64::from(self.pages()) * UNIT as u64
+    }
+
+    /// Returns the position of a page in the file.
+    pub fn page_at(self, page: u32) -> u32 {
+        self.at + page * UNIT as u32
+    }
+
+    /// Parses the records of a verified page. Returns `None` if one is invalid.
+    pub fn records(self, page: u32, bytes: &[u8]) -> Option<Vec<Record>> {
+        let Some(row_page) = page.checked_sub(self.run_pages()) else {
+            let numbers = page * RUNS_PER_PAGE..self.runs.min((page + 1) * RUNS_PER_PAGE);
+            let run = |number| Record::Run(RunRecord::read(&bytes[self.run(number).1..]));
+            return Some(numbers.map(run).collect());
+        };
+        let numbers = row_page * ROWS_PER_PAGE..self.rows.min((row_page + 1) * ROWS_PER_PAGE);
+        let row = |number| RowRecord::read(&bytes[self.row(number).1..]);
+        numbers
+            .map(|number| Some(Record::Row(number, row(number)?)))
+            .collect()
     }
 
     /// Returns the page that holds a run and the byte offset in that page.
@@ -62,6 +83,14 @@ impl Footer {
         let offset = PAGE_HEADER_BYTES + (number % ROWS_PER_PAGE) as usize * FOOTER_ROW_BYTES;
         (self.run_pages() + number / ROWS_PER_PAGE, offset)
     }
+}
+
+/// A record of a footer page.
+#[derive(Clone, Copy, Debug)]
+pub enum Record {
+    Run(RunRecord),
+    /// A row, and its number in the footer.
+    Row(u32, RowRecord),
 }
 
 /// The id of a run: its segment and its number in that segment.
@@ -141,19 +170,30 @@ impl RowRecord {
 }
 
 /// The id of a footer page.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PageId {
     pub segment: u32,
     pub page: u32,
 }
 
-impl PageId {
-    /// Returns the first page of the aligned batch in which this page is read.
-    pub fn batch_start(self) -> Self {
+/// Consecutive footer pages that are read together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PageBatch {
+    pub first: PageId,
+    pub count: u32,
+}
+
+impl PageBatch {
+    pub fn new(segment: u32, pages: Range<u32>) -> Self {
+        let page = pages.start;
         Self {
-            page: self.page / PAGES_PER_READ * PAGES_PER_READ,
-            ..self
+            first: PageId { segment, page },
+            count: pages.len() as u32,
         }
+    }
+
+    pub fn pages(self) -> Range<u32> {
+        self.first.page..self.first.page + self.count
     }
 }
 

@@ -3,7 +3,7 @@
 //! | at | size | field |
 //! |---:|---:|---|
 //! | 0 | 4 | magic `TWS1` |
-//! | 4 | 2 | version, as in `group`: raised before the first group that needs it is written |
+//! | 4 | 2 | version: as in `group`, or 3 with sorted files; raised before it is needed |
 //! | 6 | 2 | 1 if the stop was clean |
 //! | 8 | 8 | generation: rises with every write of either slot |
 //! | 16 | 8 | incarnation |
@@ -24,6 +24,9 @@ use super::group::{UNIT, VERSION, VERSION_WITH_TRUNCATION, get_u16, get_u32, get
 
 pub const SUPERBLOCK_FILE: FileId = FileId(0);
 pub const SUPERBLOCK_BYTES: ByteCount = ByteCount(2 * UNIT as u64);
+/// The format version once there may be sorted files, which older binaries would overwrite.
+pub const VERSION_WITH_SORTING: u16 = 3;
+
 const MAGIC: u32 = u32::from_le_bytes(*b"TWS1");
 
 /// The contents of one superblock slot.
@@ -52,6 +55,11 @@ impl Superblock {
             replay_from: 1,
             table: None,
         }
+    }
+
+    /// Returns the version of new write groups, which sorting does not change.
+    pub fn group_version(&self) -> u16 {
+        self.version.min(VERSION_WITH_TRUNCATION)
     }
 
     /// Returns the position of this generation's slot, which never overwrites the previous
@@ -86,7 +94,7 @@ impl Superblock {
             return None;
         }
         let version = get_u16(bytes, 4);
-        if !(VERSION..=VERSION_WITH_TRUNCATION).contains(&version) {
+        if !(VERSION..=VERSION_WITH_SORTING).contains(&version) {
             let found = u32::from(version);
             return Some(Err(JournalError::Format {
                 file: SUPERBLOCK_FILE,

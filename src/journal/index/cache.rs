@@ -4,13 +4,13 @@
 //! finished chunk has much padding, its groups are packed: copied without their padding, a few per
 //! turn, so that the chunk returns to the pool.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use crate::format::group::{Header, SegmentPosition, UNIT};
-use crate::format::pages::{PageId, is_valid_page};
+use crate::format::pages::{PageBatch, PageId, is_valid_page};
 use thalweg_base::ByteCount;
 use thalweg_runtime::{Block, BlockPool};
 
@@ -130,6 +130,26 @@ impl Cache {
         inside.then(|| group.bytes.slice(skip..end))
     }
 
+    /// Returns whether all sealed groups from `start` on are cached.
+    pub fn has_all_from(&self, start: SegmentPosition) -> bool {
+        self.oldest().is_some_and(|oldest| oldest <= start)
+    }
+
+    /// Copies the cached bytes of a segment from `start` on. Padding in `out` may stay as it is.
+    pub fn copy_to(&self, start: SegmentPosition, out: &mut [u8]) {
+        let after = self.groups.partition_point(|group| group.start <= start);
+        for group in self.groups.range(after.saturating_sub(1)..) {
+            let to = group.start.at.saturating_sub(start.at) as usize;
+            if group.start.segment != start.segment || to >= out.len() {
+                break;
+            }
+            let skip = start.at.saturating_sub(group.start.at) as usize;
+            let bytes = group.bytes.get(skip..).unwrap_or_default();
+            let count = bytes.len().min(out.len() - to);
+            out[to..to + count].copy_from_slice(&bytes[..count]);
+        }
+    }
+
     /// Returns the newest `count` groups, oldest first, if all are cached. They may lack their
     /// padding.
     pub fn newest(&self, count: u64) -> Option<impl ExactSizeIterator<Item = &Bytes>> {
@@ -169,7 +189,7 @@ fn without_padding(group: &[u8]) -> &[u8] {
 /// A cache of verified footer pages.
 #[derive(Debug, Default)]
 pub struct PageCache {
-    pages: HashMap<PageId, Bytes>,
+    pages: BTreeMap<PageId, Bytes>,
     order: VecDeque<PageId>,
 }
 
@@ -178,28 +198,39 @@ impl PageCache {
         self.pages.get(&id).map(|page| page.as_ref())
     }
 
-    /// Verifies and caches consecutive pages starting at `id`. Returns false if any is invalid.
-    pub fn insert(&mut self, incarnation: u64, id: PageId, batch: &Bytes) -> bool {
-        let mut good = true;
-        for (number, page) in batch.chunks_exact(UNIT).enumerate() {
+    /// Returns the numbers of the cached ones among some pages of a segment.
+    pub fn cached(&self, segment: u32, pages: Range<u32>) -> impl DoubleEndedIterator<Item = u32> {
+        let id = |page| PageId { segment, page };
+        self.pages
+            .range(id(pages.start)..id(pages.end))
+            .map(|(id, _)| id.page)
+    }
+
+    /// Caches the valid pages among the `bytes` of a batch. Returns whether it has all of them now.
+    pub fn insert(&mut self, incarnation: u64, batch: PageBatch, bytes: &Bytes) -> bool {
+        for (page, content) in batch.pages().zip(bytes.chunks_exact(UNIT)) {
             let id = PageId {
-                page: id.page + number as u32,
-                ..id
+                page,
+                ..batch.first
             };
-            if !is_valid_page(page, incarnation, id) {
-                good = false;
-                continue;
-            }
-            let start = number * UNIT;
-            if self
-                .pages
-                .insert(id, batch.slice(start..start + UNIT))
-                .is_none()
-            {
+            if !self.pages.contains_key(&id) && is_valid_page(content, incarnation, id) {
+                // A view would keep the whole batch in memory, also for a single new page.
+                self.pages.insert(id, Bytes::copy_from_slice(content));
                 self.order.push_back(id);
             }
         }
-        good
+        self.cached(batch.first.segment, batch.pages()).count() == batch.count as usize
+    }
+
+    /// Drops the pages of a segment.
+    pub fn forget_segment(&mut self, segment: u32) {
+        let pages = Vec::from_iter(self.cached(segment, 0..u32::MAX));
+        if !pages.is_empty() {
+            self.order.retain(|id| id.segment != segment);
+        }
+        for page in pages {
+            self.pages.remove(&PageId { segment, page });
+        }
     }
 
     /// Evicts the oldest pages beyond `limit` bytes.

@@ -2,12 +2,13 @@
 //! a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
-use crate::entry::{Sequence, StreamId};
-use crate::format::group::{Kind, Row, UNIT};
-use crate::format::pages::{Footer, PAGES_PER_READ, PageId, RunId};
-use thalweg_base::Ticks;
+use crate::entry::{Index, Sequence, StreamId};
+use crate::format::group::{Kind, Row};
+use crate::format::pages::{Footer, PAGES_PER_READ, PageBatch, PageId, RunId};
+use crate::format::sorted::SortedHeader;
+use thalweg_base::{ByteCount, Ticks};
 use thalweg_runtime::FileId;
 
 use super::changes::StreamChanges;
@@ -15,12 +16,15 @@ use super::parts::{Change, NONE, Part};
 use super::segment::SegmentIndex;
 use super::streams::{Stream, Streams};
 
+/// A segment of which less than 1/16 is live is left to the cleaner, which prevents tiny files.
+const SORTED_SHARE_MIN: u64 = 16;
+
 /// One segment of the journal.
 #[derive(Debug)]
 pub struct Segment {
     pub number: u32,
     pub file: FileId,
-    /// The end position of the last known write group.
+    /// The end position of the last known write group, or the length of a sorted file.
     pub used: u32,
     /// The segment's first write group.
     pub first: Sequence,
@@ -34,7 +38,7 @@ pub struct Segment {
     pub folded: u32,
     /// The number of streams whose recovery starts in this segment (`Stream::saved_in`).
     pub saved: u32,
-    /// The in-memory index, unless evicted.
+    /// The in-memory index, unless evicted. See also `has_tail_cache_index`.
     pub index: Option<SegmentIndex>,
     /// The on-disk index, once it is durable.
     pub footer: Option<Footer>,
@@ -46,6 +50,25 @@ pub struct Segment {
     pub readers: u32,
     /// The write group that must be durable before this empty segment is freed.
     pub emptied: Option<Sequence>,
+    /// The header of the segment's file, if that is a sorted one.
+    pub sorted: Option<SortedHeader>,
+    pub sort: SortState,
+}
+
+/// What the sorter remembers about a segment. None of it is stored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SortState {
+    /// The live bytes have stayed near `steady_bytes` since this time.
+    pub steady_since: Ticks,
+    pub steady_bytes: u64,
+    /// The live bytes with which the segment was not worth sorting.
+    pub declined: Option<u64>,
+    /// When to try again after the segment could not be read.
+    pub retry_at: Option<Ticks>,
+    /// Whether the file may hold entries that the catalog does not know.
+    pub is_quarantined: bool,
+    /// Whether new reads wait, because the file is about to be replaced.
+    pub is_switching: bool,
 }
 
 impl Segment {
@@ -66,12 +89,43 @@ impl Segment {
             has_holes: false,
             readers: 0,
             emptied: None,
+            sorted: None,
+            sort: SortState::default(),
         }
     }
 
     /// Returns the footer, unless it is known to be damaged.
     pub fn good_footer(&self) -> Option<Footer> {
         self.footer.filter(|_| !self.footer_bad)
+    }
+
+    /// Returns the length of the segment's file.
+    pub fn file_bytes(&self, segment_bytes: ByteCount) -> u64 {
+        self.sorted
+            .map_or(segment_bytes.0, |header| header.length.into())
+    }
+
+    /// Returns whether the sorter, rather than the cleaner, can reclaim the segment's dead bytes.
+    pub fn is_sortable(&self, segment_bytes: ByteCount) -> bool {
+        let is_damaged =
+            self.footer_bad || self.sort.is_quarantined || self.sort.retry_at.is_some();
+        !is_damaged && self.live_bytes >= segment_bytes.0 / SORTED_SHARE_MIN
+    }
+
+    /// Returns whether `index` has the positions from before the segment was sorted. Those are
+    /// valid only in the tail cache, so such an index is dropped with the segment's first cached
+    /// group.
+    pub fn has_tail_cache_index(&self) -> bool {
+        self.sorted.is_some() && self.index.is_some() && !self.footer_bad
+    }
+
+    /// Returns the byte range of footer pages. Attempts alternate between a sorted file's footers.
+    pub fn range_of_pages(&self, pages: Range<u32>, attempt: u32) -> Range<u32> {
+        let copy = self
+            .sorted
+            .map(|header| header.footers()[attempt as usize % 2]);
+        let footer = copy.or(self.footer).expect("only a footer has pages");
+        footer.page_at(pages.start)..footer.page_at(pages.end)
     }
 }
 
@@ -334,11 +388,57 @@ impl Catalog {
     /// unreadable.
     pub fn set_rebuilt_index(&mut self, number: u32, index: SegmentIndex, is_whole: bool) {
         if let Some(segment) = self.segments.get_mut(&number) {
-            self.index_bytes += index.memory_bytes();
+            let replaced = segment.index.as_ref().map_or(0, SegmentIndex::memory_bytes);
+            self.index_bytes = self.index_bytes.saturating_sub(replaced) + index.memory_bytes();
             segment.footer_bad = true;
             segment.has_holes = !is_whole;
             segment.index = Some(index);
         }
+    }
+
+    /// Replaces a segment's file. Its index stays if the tail cache still has all its groups.
+    pub fn switch_to_sorted(&mut self, header: SortedHeader, is_cached: bool) {
+        let segment = self.segment_mut(header.segment);
+        let was_rebuilt = std::mem::take(&mut segment.footer_bad);
+        segment.has_holes = false;
+        segment.file = header.file;
+        segment.used = header.length;
+        segment.footer = Some(header.footer);
+        segment.sorted = Some(header);
+        segment.sort.declined = Some(segment.live_bytes);
+        if was_rebuilt || !is_cached {
+            self.drop_index(header.segment);
+        }
+    }
+
+    /// Returns whether `stream` may retain any of `indexes` in `segment`.
+    pub fn holds(&self, stream: StreamId, indexes: Range<Index>, segment: u32) -> bool {
+        let Some(stream) = self.streams.get(stream) else {
+            return false;
+        };
+        let from = indexes.start.max(stream.first);
+        let later = &stream.parts[stream.parts.partition_point(|part| part.end <= from)..];
+        let mut overlapping = later.iter().take_while(|part| part.first < indexes.end);
+        from < indexes.end && overlapping.any(|part| part.is_in(segment))
+    }
+
+    /// Returns the batch in which a footer page is read. In a sorted file, a page of runs comes
+    /// without the rows of other streams.
+    pub fn batch_of(&self, id: PageId) -> PageBatch {
+        let segment = &self.segments[&id.segment];
+        let footer = segment.footer.expect("only a footer has pages");
+        let end = if segment.sorted.is_some() && id.page < footer.run_pages() {
+            footer.run_pages()
+        } else {
+            footer.pages()
+        };
+        let start = id.page / PAGES_PER_READ * PAGES_PER_READ;
+        PageBatch::new(id.segment, start..end.min(start + PAGES_PER_READ))
+    }
+
+    /// Returns a segment that is open or pinned.
+    pub fn segment_mut(&mut self, number: u32) -> &mut Segment {
+        self.segments.get_mut(&number).expect("the segment exists")
     }
 
     /// Evicts a segment's in-memory index if it has a valid footer.
@@ -390,16 +490,4 @@ pub fn unpin(catalog: &mut Catalog, segment: u32) {
     if let Some(segment) = catalog.segments.get_mut(&segment) {
         segment.readers -= 1;
     }
-}
-
-/// Returns the file, position and length of the batch of footer pages that starts at `id`.
-pub fn page_batch_range(catalog: &Catalog, id: PageId) -> (FileId, u64, u64) {
-    let known = catalog.segments.get(&id.segment);
-    let Some((file, footer)) = known.and_then(|s| Some((s.file, s.footer?))) else {
-        return (FileId(0), 0, UNIT as u64);
-    };
-    let count = footer.pages().saturating_sub(id.page).min(PAGES_PER_READ);
-    let unit = UNIT as u64;
-    let at = u64::from(footer.at) + u64::from(id.page) * unit;
-    (file, at, u64::from(count) * unit)
 }

@@ -107,6 +107,13 @@ impl Segments {
         })
     }
 
+    fn contains(&self, segment: u32) -> bool {
+        segment.checked_sub(self.lowest).is_some_and(|offset| {
+            let word = self.bits.get((offset / 64) as usize);
+            word.is_some_and(|word| word >> (offset % 64) & 1 == 1)
+        })
+    }
+
     fn count(&self) -> u32 {
         self.bits.iter().map(|word| word.count_ones()).sum()
     }
@@ -194,6 +201,11 @@ impl Part {
         self.older
             .as_ref()
             .map_or(self.segment, |older| older.lowest)
+    }
+
+    /// Returns whether `segment` is one of the part's segments.
+    pub fn is_in(&self, segment: u32) -> bool {
+        self.segment == segment || self.older.as_ref().is_some_and(|it| it.contains(segment))
     }
 
     /// Returns the part's segments, oldest first.

@@ -6,9 +6,14 @@
 //! Entries not found here count as lost until the next restart. So a bad block is retried on its
 //! own, more often than elsewhere, before it is skipped, and the cleaner does not touch a segment
 //! with an incomplete index.
+//!
+//! A sorted file has no groups. It gets here if a page is unreadable in both of its footers, and
+//! its index is rebuilt from the other pages of rows.
 
 use crate::entry::Sequence;
 use crate::format::group::{BadHeader, Header, Row, UNIT, rows};
+use crate::format::pages::{PageId, Record, is_valid_page};
+use crate::format::sorted::SortedHeader;
 use thalweg_base::limits::{READS_AGAIN_MAX, RESCAN_TRIES, UNREADABLE_IN_RESCAN_MAX};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{DiskError, FileId};
@@ -26,7 +31,10 @@ pub struct Rescan {
     segment: u32,
     file: FileId,
     incarnation: u64,
-    /// The position of the next read, and the end of the segment's groups.
+    /// The header of a sorted file.
+    sorted: Option<SortedHeader>,
+    /// The position of the next read, and the end of the segment's groups. In a sorted file, they
+    /// count from the start of a footer.
     at: u64,
     end: u64,
     window: u64,
@@ -63,12 +71,19 @@ enum Parsed {
 
 impl Rescan {
     pub fn of(segment: &Segment, incarnation: u64) -> Self {
+        let range = match segment.sorted {
+            Some(SortedHeader { footer, .. }) => {
+                u64::from(footer.run_pages()) * UNIT as u64..footer.bytes()
+            }
+            None => 0..u64::from(segment.used),
+        };
         Self {
             segment: segment.number,
             file: segment.file,
             incarnation,
-            at: 0,
-            end: u64::from(segment.used),
+            sorted: segment.sorted,
+            at: range.start,
+            end: range.end,
             window: WINDOW_BYTES,
             one_group: false,
             tries: 0,
@@ -88,6 +103,11 @@ impl Rescan {
         let left = self.end.saturating_sub(self.at);
         let more = left > 0 && self.error.is_none();
         more.then(|| {
+            if let Some(header) = self.sorted {
+                let footer = header.footers()[self.tries as usize % 2];
+                let at = Position(u64::from(footer.at) + self.at);
+                return (self.file, at, ByteCount(UNIT as u64));
+            }
             let length = ByteCount(self.window.min(left));
             (self.file, Position(self.at), length)
         })
@@ -95,6 +115,9 @@ impl Rescan {
 
     /// Processes the result of the read that `next_read` returned.
     pub fn on_read(&mut self, piece: Result<&[u8], DiskError>) {
+        if let Some(header) = self.sorted {
+            return self.on_page_read(header, piece);
+        }
         let one_group = std::mem::take(&mut self.one_group);
         let may_be_smaller = self.window > UNIT as u64 && !one_group;
         match piece {
@@ -105,13 +128,45 @@ impl Rescan {
             Err(_) if may_be_smaller => self.window = UNIT as u64,
             Ok(_) | Err(_) if self.retry(RESCAN_TRIES) => {}
             Ok(_) => self.skip(),
-            Err(error) => {
-                self.skip();
-                self.unreadable += 1;
-                if self.unreadable > UNREADABLE_IN_RESCAN_MAX {
-                    self.error = Some(error);
+            Err(error) => self.skip_unreadable(error),
+        }
+    }
+
+    fn on_page_read(&mut self, header: SortedHeader, piece: Result<&[u8], DiskError>) {
+        let id = PageId {
+            segment: self.segment,
+            page: (self.at / UNIT as u64) as u32,
+        };
+        let page = piece
+            .ok()
+            .filter(|page| is_valid_page(page, self.incarnation, id));
+        match (
+            page.and_then(|page| header.footer.records(id.page, page)),
+            piece,
+        ) {
+            (Some(records), _) => {
+                for record in records {
+                    // The runs of a footer are truncated already, so only their rows count.
+                    if let Record::Row(_, record) = record
+                        && record.row.kind.is_data()
+                    {
+                        self.runs.push(&mut self.index, &record.row, record.at);
+                    }
                 }
+                self.advance(UNIT as u64);
             }
+            (None, Err(error)) if !error.is_medium() => self.error = Some(error),
+            (None, _) if self.tries < RESCAN_TRIES => self.tries += 1,
+            (None, Ok(_)) => self.skip(),
+            (None, Err(error)) => self.skip_unreadable(error),
+        }
+    }
+
+    fn skip_unreadable(&mut self, error: DiskError) {
+        self.skip();
+        self.unreadable += 1;
+        if self.unreadable > UNREADABLE_IN_RESCAN_MAX {
+            self.error = Some(error);
         }
     }
 
@@ -207,7 +262,7 @@ impl Rescan {
             segment = self.segment,
             file = self.file.0,
             lost_bytes = u64::from(self.lost) * UNIT as u64,
-            "the footer of a segment is damaged; its index was rebuilt from its groups"
+            "the footer of a segment is damaged; its index was rebuilt from the rest of its file"
         );
         Ok((self.index, self.lost == 0))
     }

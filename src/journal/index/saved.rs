@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use crate::entry::{Index, Sequence, StreamId, Term};
 use crate::format::group::{Kind, Row, get_u32, get_u64, put};
 use crate::format::pages::Footer;
+use crate::format::sorted::FOOTER_AT;
 use crate::requests::Snapshots;
 use thalweg_base::crc::crc32c;
 use thalweg_runtime::FileId;
@@ -169,6 +170,13 @@ pub struct SavedSegment {
     pub used: u32,
     pub first: Sequence,
     pub footer: Option<Footer>,
+}
+
+impl SavedSegment {
+    /// Returns whether the listed file is a sorted one. Other footers follow the used bytes.
+    pub fn is_sorted(&self) -> bool {
+        self.used > FOOTER_AT && self.footer.is_some_and(|footer| footer.at == FOOTER_AT)
+    }
 }
 
 /// Encodes the segment table into `out` and returns the row to stage it with.

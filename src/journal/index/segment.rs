@@ -270,6 +270,12 @@ impl SegmentIndex {
         (self.entries.memory_bytes() + self.runs.memory_bytes()) as u64
     }
 
+    /// Returns `memory_bytes` without the unused capacity, which is cheap enough for every turn.
+    #[inline]
+    pub fn filled_bytes(&self) -> u64 {
+        (self.entries.len() * size_of::<IndexEntry>() + self.runs.len() * size_of::<Run>()) as u64
+    }
+
     /// Returns the space to reserve for the footer, allowing for one more row and run and for the
     /// seal groups that may precede it.
     pub fn footer_reserve(&self) -> usize {

@@ -8,16 +8,20 @@ use crate::error::JournalError;
 use crate::index::cache::ReadView;
 use crate::index::catalog::{Catalog, pin, unpin};
 use crate::requests::{CLEANING, FIRST_COPY, ReadDone, ReadToken, UNCACHED};
+use thalweg_base::is_planted;
 use thalweg_base::limits::READ_TRIES;
 use thalweg_runtime::{DiskError, DiskOutput};
 
 use super::plan::LocatedRow;
-use super::ranges::{PendingRead, Range, Source, block_of, cover, cover_within, file_of};
+use super::ranges::{
+    DIRECT_BYTES_MIN, PendingRead, Range, Source, block_of, cover, cover_within, file_of,
+};
 use super::reads::{Purpose, Reads};
 use super::windows::{Lookup, READ_COST_BYTES, WindowId};
 
-/// The size from which an entry is worth a disk read of its own. A full batch of Java's has 16 KiB.
-const DIRECT_BYTES_MIN: u32 = 12 << 10;
+/// Adjacent payloads of a sorted file are read directly if they have this many bytes. Shorter
+/// stretches mean very many streams, whose readers can share a window.
+const DIRECT_STRETCH_BYTES_MIN: u32 = 8 << 10;
 
 impl Reads {
     /// Serves the rows from memory if all are cached. Otherwise queues disk reads and returns
@@ -30,9 +34,15 @@ impl Reads {
     ) -> Option<ReadDone> {
         let mut ranges: Vec<Range> = Vec::new();
         let mut entries = Vec::with_capacity(rows.len());
-        for entry in rows {
-            let source = match view.cache.get(entry.start(), entry.row.length) {
+        let mut is_direct = None;
+        for entry in rows.iter().copied() {
+            let source = match cached(view, &entry) {
                 Some(bytes) => Source::Memory(bytes),
+                None if entry.is_sorted
+                    && *is_direct.get_or_insert_with(|| has_long_stretch(&rows)) =>
+                {
+                    Source::Disk(cover_within(&mut ranges, view.catalog, &entry, 0))
+                }
                 // The open group still changes, so its memory cannot be shared.
                 None if entry.start() >= view.horizon => {
                     let payload = &view.open[(entry.at - view.horizon.at) as usize..];
@@ -66,7 +76,7 @@ impl Reads {
         let mut entries = Vec::with_capacity(rows.len());
         for entry in rows {
             let is_stored = entry.start() < self.unwritten_from && !entry.row.is_hole();
-            let source = match view.cache.get(entry.start(), entry.row.length) {
+            let source = match cached(view, &entry) {
                 Some(bytes) if !is_stored => Source::Memory(bytes),
                 _ => Source::Disk(cover_within(&mut ranges, view.catalog, &entry, 0)),
             };
@@ -82,16 +92,32 @@ impl Reads {
         view: &mut ReadView<'_>,
         token: ReadToken,
         entries: Vec<(LocatedRow, Source)>,
-        ranges: Vec<Range>,
+        mut ranges: Vec<Range>,
     ) -> Option<ReadDone> {
+        let mut pinned = Vec::new();
+        for (number, (entry, source)) in entries.iter().enumerate() {
+            let Source::Disk(range) = source else {
+                continue;
+            };
+            let covered = &mut ranges[*range].entries;
+            if covered.end == 0 {
+                covered.start = number;
+            }
+            covered.end = number + 1;
+            if pinned.last() != Some(&entry.segment) {
+                pin(view.catalog, entry.segment);
+                pinned.push(entry.segment);
+            }
+        }
         let missing = ranges.iter().filter(|range| range.bytes.is_none()).count();
         let pending = PendingRead {
             token,
-            slices: Vec::with_capacity(entries.len()),
+            slices: Vec::new(),
             entries,
             ranges,
             missing,
             retries: 0,
+            pinned,
         };
         self.read_windows(view.catalog);
         let read = self.next;
@@ -107,7 +133,7 @@ impl Reads {
                     .entry(id)
                     .or_default()
                     .push((read, number)),
-                (None, None) => self.request_range(view.catalog, range.segment, read, number),
+                (None, None) => self.ranges_due.push_back((read, number)),
             }
         }
         self.pending.insert(read, pending);
@@ -117,13 +143,13 @@ impl Reads {
     /// Chooses the source of a payload that is not in the tail cache.
     fn seek(&mut self, ranges: &mut Vec<Range>, view: &ReadView<'_>, entry: &LocatedRow) -> Source {
         let cached_from = view.cache.oldest().unwrap_or(view.horizon);
-        let readable = |number: u32| match number.cmp(&cached_from.segment) {
-            std::cmp::Ordering::Less => {
-                let segment = view.catalog.segments.get(&number);
-                segment.map_or(0, |segment| segment.used)
-            }
-            std::cmp::Ordering::Equal => cached_from.at,
-            std::cmp::Ordering::Greater => 0,
+        let readable = |number: u32| match view.catalog.segments.get(&number) {
+            Some(segment) if segment.sort.is_switching => 0,
+            // Reading ahead does not continue into a file of the other kind.
+            Some(segment) if segment.sorted.is_some() != entry.is_sorted => 0,
+            Some(segment) if entry.is_sorted || number < cached_from.segment => segment.used,
+            Some(_) if number == cached_from.segment => cached_from.at,
+            Some(_) | None => 0,
         };
         let (id, bytes) = match self.windows.seek(entry, readable) {
             Lookup::Checked(payload) => return Source::Memory(payload),
@@ -134,10 +160,7 @@ impl Reads {
             }
             Lookup::Miss => {
                 self.record_miss(view, entry);
-                return Source::Disk(match entry.row.length >= DIRECT_BYTES_MIN {
-                    true => cover_within(ranges, view.catalog, entry, READ_COST_BYTES),
-                    false => cover(ranges, view.catalog, entry),
-                });
+                return Source::Disk(cover_within(ranges, view.catalog, entry, READ_COST_BYTES));
             }
         };
         let known = ranges.iter().rposition(|range| range.window == Some(id));
@@ -160,11 +183,6 @@ impl Reads {
         }
     }
 
-    fn request_range(&mut self, catalog: &mut Catalog, segment: u32, read: u64, range: usize) {
-        pin(catalog, segment);
-        self.queued.push(Purpose::Range { read, range });
-    }
-
     pub(super) fn on_window_read(
         &mut self,
         catalog: &mut Catalog,
@@ -174,7 +192,7 @@ impl Reads {
     ) {
         unpin(catalog, id.segment);
         let bytes = block_of(result, file_of(catalog, id.segment), start);
-        self.windows.ended(id, bytes.clone());
+        let bytes = self.windows.ended(id, bytes);
         for (read, range) in self.window_waiters.remove(&id).unwrap_or_default() {
             self.deliver_range(catalog, read, range, bytes.clone());
         }
@@ -193,7 +211,7 @@ impl Reads {
             .expect("a read waits for its ranges");
         let known = &pending.ranges[range];
         let bytes = block_of(result, known.file, known.start);
-        unpin(catalog, known.segment);
+        self.range_bytes -= u64::from(known.end - known.start);
         self.deliver_range(catalog, read, range, bytes);
     }
 
@@ -208,6 +226,9 @@ impl Reads {
             return;
         };
         pending.ranges[range].bytes = Some(bytes);
+        if pending.ranges[range].window.is_none() {
+            pending.release_if_sparse(range);
+        }
         pending.missing -= 1;
         if pending.missing == 0
             && let Some(pending) = self.pending.remove(&read)
@@ -256,25 +277,47 @@ impl Reads {
         mut pending: PendingRead,
         result: Result<Vec<Slice>, JournalError>,
     ) -> Option<ReadDone> {
-        let token = pending.token;
-        if let Ok(slices) = &result {
-            self.note_checked(&pending, slices.len());
-            return Some(ReadDone { token, result });
+        match &result {
+            Ok(slices) => self.note_checked(&pending, slices.len()),
+            Err(error) => {
+                if self.prepare_retry(catalog, &mut pending, *error) {
+                    self.ranges_due.push_back((read, 0));
+                    self.pending.insert(read, pending);
+                    return None;
+                }
+            }
         }
+        for segment in pending.pinned {
+            unpin(catalog, segment);
+        }
+        let token = pending.token;
+        Some(ReadDone { token, result })
+    }
+
+    /// Reduces a read to one range for its failed payload. Returns false if no attempt is left.
+    fn prepare_retry(
+        &mut self,
+        catalog: &Catalog,
+        pending: &mut PendingRead,
+        error: JournalError,
+    ) -> bool {
         // An error always concerns the first payload, which holes may precede.
         let mut entries = pending.entries.iter().enumerate();
         let failed = entries.find(|(_, (entry, _))| !entry.row.is_hole());
         let Some((number, (entry, Source::Disk(range)))) = failed else {
-            return Some(ReadDone { token, result });
+            return false;
         };
         if let Some(id) = pending.ranges[*range].window {
             self.windows.invalidate(id);
         }
         if pending.retries + 1 >= READ_TRIES {
-            if let Err(JournalError::Lost { file, at, .. }) = result {
-                self.note_lost(token, LostRange::of_payload(entry.row.head(), file, at));
+            if let JournalError::Lost { file, at, .. } = error {
+                self.note_lost(
+                    pending.token,
+                    LostRange::of_payload(entry.row.head(), file, at),
+                );
             }
-            return Some(ReadDone { token, result });
+            return false;
         }
         let entry = *entry;
         pending.retries += 1;
@@ -283,9 +326,7 @@ impl Reads {
         let range = cover(&mut pending.ranges, catalog, &entry);
         pending.entries.truncate(number);
         pending.entries.push((entry, Source::Disk(range)));
-        self.request_range(catalog, entry.segment, read, range);
-        self.pending.insert(read, pending);
-        None
+        true
     }
 
     /// Marks the first `count` payloads as verified in their windows, so later reads skip the
@@ -301,4 +342,24 @@ impl Reads {
             }
         }
     }
+}
+
+/// Returns a payload that is empty or in the tail cache. Such hits are not verified, so a position
+/// in a sorted file must never be looked up there.
+#[inline]
+fn cached(view: &ReadView<'_>, entry: &LocatedRow) -> Option<Bytes> {
+    if entry.is_sorted && entry.row.length > 0 && !is_planted("stale cached position") {
+        return None;
+    }
+    view.cache.get(entry.start(), entry.row.length)
+}
+
+/// Returns whether some adjacent payloads in a sorted file are worth a disk read of their own.
+fn has_long_stretch(rows: &[LocatedRow]) -> bool {
+    let are_adjacent = |one: &LocatedRow, next: &LocatedRow| {
+        one.segment == next.segment && one.at + one.row.length == next.at
+    };
+    let bytes = |rows: &[LocatedRow]| rows.iter().map(|it| it.row.length).sum::<u32>();
+    let mut stretches = rows.chunk_by(are_adjacent);
+    stretches.any(|rows| rows[0].is_sorted && bytes(rows) >= DIRECT_STRETCH_BYTES_MIN)
 }

@@ -7,7 +7,7 @@ use crate::damage::LostRange;
 use crate::entry::{EntryHead, Index, Slice, StreamId};
 use crate::error::JournalError;
 use crate::format::group::{Row, SegmentPosition};
-use crate::format::pages::PageId;
+use crate::format::pages::{PageBatch, PageId};
 use crate::format::superblock::SUPERBLOCK_FILE;
 use crate::index::cache::PageCache;
 use crate::index::catalog::{Catalog, Segment};
@@ -23,6 +23,8 @@ pub struct LocatedRow {
     pub row: Row,
     pub segment: u32,
     pub at: u32,
+    /// Whether `at` is a position in a sorted file, and so means nothing to the tail cache.
+    pub is_sorted: bool,
 }
 
 impl LocatedRow {
@@ -71,8 +73,10 @@ impl Query {
 /// The reason that a query could not be resolved.
 #[derive(Clone, Copy, Debug)]
 pub enum PlanError {
-    /// This page of a footer is not in memory.
-    Missing(PageId),
+    /// These pages of a footer must be read first.
+    Missing(PageBatch),
+    /// A segment's file is about to be replaced by a sorted one.
+    Switching,
     /// The folded part must be unfolded first.
     Folded(FoldId),
     /// The rows of this range are missing, or replaced by a gap marker.
@@ -133,7 +137,7 @@ impl<'a> Planner<'a> {
         for piece in self.pieces(stream, start) {
             let part = piece?;
             let visit = |entry: LocatedRow| visit(entry.row.head());
-            if part.end > from && !self.walk(stream.id, part, from.max(part.first), visit)? {
+            if part.end > from && !self.walk(stream.id, part, from.max(part.first), None, visit)? {
                 break;
             }
         }
@@ -157,7 +161,7 @@ impl<'a> Planner<'a> {
                 Err(error) => return Err(error),
             };
             let from = request.from.max(part.first);
-            let walked = self.walk(request.stream, part, from, |mut entry| {
+            let walked = self.walk(request.stream, part, from, Some(request), |mut entry| {
                 entry.row.clip(request.from, request.until);
                 let is_enough = has_payload && entries.len() >= request.entries_max;
                 let is_past_end = entry.row.end() > request.until || entry.start() >= self.horizon;
@@ -286,7 +290,7 @@ impl<'a> Planner<'a> {
                     continue;
                 }
                 let from = stream.first.max(piece.first).max(*seen);
-                self.walk(request.stream, piece, from, |entry| {
+                self.walk(request.stream, piece, from, None, |entry| {
                     if entry.row.end() > request.until || entry.start() >= self.horizon {
                         return false;
                     }

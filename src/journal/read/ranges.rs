@@ -1,6 +1,6 @@
 //! Disk reads: the byte ranges that cover a read's payloads, and slicing the payloads out of them.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::entry::Slice;
 use crate::error::JournalError;
@@ -19,6 +19,12 @@ use super::windows::WindowId;
 const RANGE_BYTES_MAX: u64 = 1 << 20;
 const RANGE_GAP_MAX: u64 = RANGE_BYTES_MAX / 4;
 
+/// The size from which an entry is worth a disk read of its own. A full batch of Java's has 16 KiB.
+pub const DIRECT_BYTES_MIN: u32 = 12 << 10;
+
+/// Payloads are copied out of a range if more than 1/4 of its bytes are not theirs.
+const UNUSED_SHARE_MAX: usize = 4;
+
 /// A byte range to read from one segment.
 #[derive(Debug)]
 pub struct Range {
@@ -29,6 +35,8 @@ pub struct Range {
     /// The shared window that this range stands for, or `None` for a private read.
     pub window: Option<WindowId>,
     pub bytes: Option<Result<Bytes, DiskError>>,
+    /// The read's entries from the first to the last that this range covers.
+    pub entries: std::ops::Range<usize>,
 }
 
 impl Range {
@@ -41,6 +49,7 @@ impl Range {
             end: start,
             window: Some(id),
             bytes: bytes.map(Ok),
+            entries: 0..0,
         }
     }
 }
@@ -81,6 +90,8 @@ pub struct PendingRead {
     pub slices: Vec<Slice>,
     /// The number of times that the first payload was reread after a failure.
     pub retries: u32,
+    /// The segments whose files must stay until the read ends, since it may have to reread them.
+    pub pinned: Vec<u32>,
 }
 
 /// Adds or extends a range to cover the row's payload, and returns the range's number.
@@ -116,6 +127,7 @@ pub fn cover_within(
         end,
         window: None,
         bytes: None,
+        entries: 0..0,
     });
     ranges.len() - 1
 }
@@ -126,12 +138,41 @@ pub fn file_of(catalog: &Catalog, segment: u32) -> FileId {
 }
 
 impl PendingRead {
+    /// Copies the payloads out of a range that has just arrived, and frees it, unless they fill
+    /// most of it. Callers charge only the payloads to their budgets, but each would keep the whole
+    /// range.
+    pub fn release_if_sparse(&mut self, number: usize) {
+        let range = &mut self.ranges[number];
+        let is_here = |source: &Source| matches!(source, Source::Disk(it) if *it == number);
+        // A truncation may have removed entries.
+        let end = range.entries.end.min(self.entries.len());
+        let entries = &mut self.entries[range.entries.start.min(end)..end];
+        let here = entries.iter().filter(|(_, source)| is_here(source));
+        let used: usize = here.map(|(entry, _)| entry.row.length as usize).sum();
+        let length = (range.end - range.start) as usize;
+        if entries.is_empty() || used >= length - length / UNUSED_SHARE_MAX {
+            return;
+        }
+        let mut copies = BytesMut::with_capacity(used);
+        for (entry, source) in entries.iter_mut().filter(|(_, source)| is_here(source)) {
+            // `assemble` reports the damage.
+            let Ok(payload) = verified_payload(range, entry) else {
+                return;
+            };
+            copies.extend_from_slice(&payload);
+            *source = Source::Memory(copies.split().freeze());
+        }
+        range.bytes = Some(Ok(Bytes::new()));
+    }
+
     /// Verifies and returns the entries up to the first unreadable one, or its error if no payload
     /// precedes it. Returns `None` if `budget` runs out; a later call resumes.
     pub fn assemble(
         &mut self,
         budget: &mut ChecksumBudget,
     ) -> Option<Result<Vec<Slice>, JournalError>> {
+        self.slices
+            .reserve_exact(self.entries.len() - self.slices.len());
         for (entry, source) in &self.entries[self.slices.len()..] {
             let slice = match source {
                 Source::Memory(payload) => Ok(payload.clone()),

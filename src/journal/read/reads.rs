@@ -5,13 +5,13 @@ use std::collections::{HashMap, VecDeque};
 use crate::damage::LostRange;
 use crate::error::JournalError;
 use crate::format::group::SegmentPosition;
-use crate::format::pages::PageId;
+use crate::format::pages::PageBatch;
 use crate::index::cache::{PageCache, ReadView};
-use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
+use crate::index::catalog::{Catalog, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
 use crate::requests::{
-    CLEANING, PEEK, READ_BACK, RECOUNT, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY,
+    CLEANING, PEEK, RECHECK, RECOUNT, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings,
 };
 use crate::scheduler::{Read, Scheduler};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
@@ -25,6 +25,15 @@ use super::windows::{WindowId, Windows};
 /// The maximum number of lost ranges queued for the caller. Later reads rediscover any others.
 const LOST_MAX: usize = 1_024;
 
+/// The ranges that are being read may take 1/16 of the cache, within these bounds.
+const RANGES_SHARE: u64 = 16;
+const RANGES_BYTES_MIN: u64 = 1 << 20;
+const RANGES_BYTES_MAX: u64 = 8 << 20;
+
+/// While queries wait, at least this many bytes of pages stay cached, which is more than one query
+/// needs. Otherwise it could evict its own pages for ever.
+const AWAITED_PAGES_BYTES_MIN: u64 = 1 << 20;
+
 /// The purpose of a disk read.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
@@ -32,8 +41,8 @@ pub enum Purpose {
     Range { read: u64, range: usize },
     /// A shared window and its byte range.
     Window { id: WindowId, start: u32, end: u32 },
-    /// A batch of footer pages, identified by the first.
-    Pages(PageId),
+    /// A batch of footer pages.
+    Pages(PageBatch),
     /// A piece of a segment whose footer is damaged.
     Rescan(u32),
 }
@@ -73,13 +82,20 @@ pub struct Reads {
     /// Reads whose bytes have all arrived and await checksum verification.
     pub(super) unchecked: VecDeque<(u64, PendingRead)>,
     pub(super) checksum_budget: ChecksumBudget,
-    /// Queries that wait for a batch of footer pages, keyed by its first page.
-    pub(super) page_waiters: HashMap<PageId, Vec<Query>>,
+    /// Queries that wait for a batch of footer pages.
+    pub(super) page_waiters: HashMap<PageBatch, Vec<Query>>,
     /// The number of failed reads of each batch of footer pages.
-    page_failures: HashMap<PageId, u32>,
+    page_failures: HashMap<PageBatch, u32>,
     /// Segments whose index is being rebuilt, and the queries that wait for each.
     pub(super) rescans: HashMap<u32, (Rescan, Vec<Query>)>,
     tickets: IdMap<Ticket, Purpose>,
+    /// Queries that wait until a segment has switched to its sorted file.
+    pub(super) switch_waiters: Vec<Query>,
+    /// The ranges that wait for memory, each as the number of its read and its own.
+    pub(super) ranges_due: VecDeque<(u64, usize)>,
+    /// The bytes of the ranges that are being read, and their limit. One range may exceed it.
+    pub range_bytes: u64,
+    range_bytes_max: u64,
     /// Disk reads not yet submitted.
     pub(super) queued: Vec<Purpose>,
     pub(super) finished: Vec<ReadDone>,
@@ -115,6 +131,11 @@ impl Reads {
             page_failures: HashMap::new(),
             rescans: HashMap::new(),
             tickets: IdMap::default(),
+            switch_waiters: Vec::new(),
+            ranges_due: VecDeque::new(),
+            range_bytes: 0,
+            range_bytes_max: (settings.cache_bytes.0 / RANGES_SHARE)
+                .clamp(RANGES_BYTES_MIN, RANGES_BYTES_MAX),
             queued: Vec::new(),
             finished: Vec::new(),
             cleaning: None,
@@ -131,7 +152,7 @@ impl Reads {
         let token = query.token();
         let mut horizon = view.horizon;
         if token == ROWS_ONLY
-            || !view.open.is_empty() && !matches!(token, CLEANING | VERIFY | READ_BACK | SCRUB)
+            || !view.open.is_empty() && token != CLEANING && !token.checks_device()
         {
             // The rows of the open group are in the index already.
             horizon.at = u32::MAX;
@@ -149,7 +170,7 @@ impl Reads {
                         Ok(entries.iter().map(LocatedRow::without_payload).collect())
                     }
                     PEEK => Ok(Vec::new()),
-                    VERIFY | READ_BACK | SCRUB => {
+                    _ if token.checks_device() => {
                         return self.fetch_from_device(view, token, entries);
                     }
                     _ => return self.fetch(view, token, entries),
@@ -159,8 +180,12 @@ impl Reads {
                     Err(lost.into())
                 }
                 Err(PlanError::Error(error)) => Err(error),
-                Err(PlanError::Missing(id)) => {
-                    self.request_page(view, id, query);
+                Err(PlanError::Missing(batch)) => {
+                    self.request_pages(view, batch, query);
+                    return None;
+                }
+                Err(PlanError::Switching) => {
+                    self.switch_waiters.push(query);
                     return None;
                 }
                 Err(PlanError::Folded(id)) => {
@@ -180,19 +205,42 @@ impl Reads {
         if self.lost.len() < LOST_MAX {
             self.lost.push(lost);
         }
-        if token == SCRUB && self.lost_in_scrub.len() < LOST_MAX {
+        if matches!(token, SCRUB | RECHECK) && self.lost_in_scrub.len() < LOST_MAX {
             self.lost_in_scrub.push(lost);
         }
     }
 
-    /// Queues a read of the page's batch, after which `query` is retried.
-    pub(super) fn request_page(&mut self, view: &mut ReadView<'_>, id: PageId, query: Query) {
-        let batch = id.batch_start();
+    /// Drops what is cached of a segment's file, which was freed or replaced.
+    pub fn forget_segment(&mut self, segment: u32) {
+        self.windows.forget_segment(segment);
+        self.pages.forget_segment(segment);
+    }
+
+    /// Retries the queries that have waited for a segment's sorted file.
+    pub fn resume_after_switch(&mut self, view: &mut ReadView<'_>) {
+        let queries = std::mem::take(&mut self.switch_waiters);
+        self.retry(view, queries);
+    }
+
+    /// Queues the ranges for which there is memory.
+    #[inline]
+    fn admit_ranges(&mut self) {
+        while self.range_bytes < self.range_bytes_max
+            && let Some((read, range)) = self.ranges_due.pop_front()
+        {
+            let admitted = &self.pending[&read].ranges[range];
+            self.range_bytes += u64::from(admitted.end - admitted.start);
+            self.queued.push(Purpose::Range { read, range });
+        }
+    }
+
+    /// Queues a read of footer pages, after which `query` is retried.
+    fn request_pages(&mut self, view: &mut ReadView<'_>, batch: PageBatch, query: Query) {
         let queries = self.page_waiters.entry(batch).or_default();
         queries.push(query);
         if queries.len() == 1 {
             self.queued.push(Purpose::Pages(batch));
-            pin(view.catalog, batch.segment);
+            pin(view.catalog, batch.first.segment);
         }
     }
 
@@ -206,6 +254,7 @@ impl Reads {
     ) {
         // The turn ends, so reset the checksum budget.
         self.checksum_budget = ChecksumBudget::default();
+        self.admit_ranges();
         for purpose in std::mem::take(&mut self.queued) {
             let ticket = ticket();
             let (file, at, length) = match purpose {
@@ -221,7 +270,12 @@ impl Reads {
                     let file = file_of(catalog, id.segment);
                     (file, u64::from(start), u64::from(end - start))
                 }
-                Purpose::Pages(id) => page_batch_range(catalog, id),
+                Purpose::Pages(batch) => {
+                    let segment = &catalog.segments[&batch.first.segment];
+                    let attempt = self.page_failures.get(&batch).copied().unwrap_or(0);
+                    let range = segment.range_of_pages(batch.pages(), attempt);
+                    (segment.file, range.start.into(), range.len() as u64)
+                }
                 Purpose::Rescan(segment) => self.rescan_range(segment),
             };
             self.tickets.insert(ticket, purpose);
@@ -239,7 +293,7 @@ impl Reads {
             Some(Purpose::Window { id, start, .. }) => {
                 self.on_window_read(view.catalog, id, start, done.result);
             }
-            Some(Purpose::Pages(id)) => self.on_pages_read(view, id, done.result),
+            Some(Purpose::Pages(batch)) => self.on_pages_read(view, batch, done.result),
             Some(Purpose::Rescan(segment)) => self.on_rescan_read(view, segment, done.result),
         }
         None
@@ -248,29 +302,31 @@ impl Reads {
     fn on_pages_read(
         &mut self,
         view: &mut ReadView<'_>,
-        id: PageId,
+        batch: PageBatch,
         result: Result<DiskOutput, DiskError>,
     ) {
-        let (file, at, length) = page_batch_range(view.catalog, id);
-        let good = block_of(result, file, at as u32).is_ok_and(|bytes| {
-            let good = self.pages.insert(view.incarnation, id, &bytes);
-            good && bytes.len() as u64 == length
-        });
-        if !good {
-            let bad = self.page_failures.entry(id).or_default();
-            *bad += 1;
-            if *bad < READ_TRIES {
-                self.queued.push(Purpose::Pages(id));
-                return;
-            }
+        let segment = batch.first.segment;
+        let file = file_of(view.catalog, segment);
+        let good = block_of(result, file, 0)
+            .is_ok_and(|bytes| self.pages.insert(view.incarnation, batch, &bytes));
+        let failures = self.page_failures.remove(&batch).unwrap_or(0);
+        if !good && failures + 1 < READ_TRIES {
+            self.page_failures.insert(batch, failures + 1);
+            self.queued.push(Purpose::Pages(batch));
+            return;
         }
-        self.page_failures.remove(&id);
-        unpin(view.catalog, id.segment);
-        let queries = self.page_waiters.remove(&id).unwrap_or_default();
+        if good && failures > 0 {
+            thalweg_base::warn!(
+                file = file.name(),
+                "a footer was readable only on a retry or in its second copy"
+            );
+        }
+        unpin(view.catalog, segment);
+        let queries = self.page_waiters.remove(&batch).unwrap_or_default();
         if good {
             self.retry(view, queries);
         } else {
-            self.rescan(view, id.segment, queries);
+            self.rescan(view, segment, queries);
         }
     }
 
@@ -357,6 +413,7 @@ impl Reads {
             SCRUB => self.scrubbed = Some(done),
             RECOUNT => self.recounted = Some(done),
             PEEK => self.peeks_in_flight -= 1,
+            RECHECK => {}
             _ => self.finished.push(done),
         }
     }
@@ -391,6 +448,7 @@ impl Reads {
             || self.has_unchecked()
             || !self.page_waiters.is_empty()
             || !self.rescans.is_empty()
+            || !self.switch_waiters.is_empty()
     }
 
     /// Evicts footer pages beyond `limit` bytes, or beyond twice that while queries wait for pages.
@@ -399,7 +457,7 @@ impl Reads {
         let bytes_max = if self.page_waiters.is_empty() {
             limit
         } else {
-            limit * 2
+            (limit * 2).max(AWAITED_PAGES_BYTES_MIN)
         };
         self.pages.shrink(bytes_max);
         let waits = usize::from(!self.page_waiters.is_empty());
@@ -438,7 +496,7 @@ impl Reads {
             }
             Err(page) => {
                 self.unfolding.insert(id, (unfolding, queries));
-                self.request_page(view, page, Query::Unfold(id));
+                self.request_pages(view, view.catalog.batch_of(page), Query::Unfold(id));
                 Vec::new()
             }
         }

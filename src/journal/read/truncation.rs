@@ -22,7 +22,8 @@ impl Reads {
         let asking = self.page_waiters.values_mut();
         let rescans = self.rescans.values_mut().map(|(_, queries)| queries);
         let unfolding = self.unfolding.values_mut().map(|(_, queries)| queries);
-        for query in asking.chain(rescans).chain(unfolding).flatten() {
+        let waiting = asking.chain(rescans).chain(unfolding).flatten();
+        for query in waiting.chain(&mut self.switch_waiters) {
             // A search resumes after the rows it has seen, so rewind it.
             if let Query::Search(request, seen) = query
                 && request.stream == stream

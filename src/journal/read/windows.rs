@@ -11,10 +11,11 @@
 //! This module does no I/O and never duplicates the tail cache. `growth` sets its size.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::format::group::UNIT;
+use crate::format::group::{SegmentPosition, UNIT};
 use thalweg_base::ByteCount;
 use thalweg_base::limits::CHUNK_BYTES;
 use thalweg_runtime::DiskError;
@@ -51,21 +52,37 @@ struct Savings {
     /// The cost of a window. It is 3/4 of its size, because no reader uses the overlap and the
     /// groups' headers, and because a window is also read ahead.
     window_cost: u64,
+    /// The end of the last payload that was looked up.
+    last_end: SegmentPosition,
 }
 
 impl Savings {
     fn new(grid: Grid) -> Self {
         let window_cost = u64::from(grid.bytes) / 4 * 3;
         let bytes = UNUSED_MAX * window_cost;
-        Self { bytes, window_cost }
+        Self {
+            bytes,
+            window_cost,
+            last_end: SegmentPosition::default(),
+        }
     }
 
-    /// Counts the lookup of a payload of `length` bytes.
-    fn count(&mut self, found: &Lookup, length: u32) {
+    /// Counts the lookup of a payload. One that closely follows the last would have shared its
+    /// read.
+    fn count(&mut self, found: &Lookup, entry: &LocatedRow) {
+        let length = entry.row.length;
+        let gap = entry.at.checked_sub(self.last_end.at);
+        let gap = gap.filter(|_| entry.segment == self.last_end.segment);
+        self.last_end = SegmentPosition {
+            segment: entry.segment,
+            at: entry.at + length,
+        };
+
         let saved = match found {
             Lookup::Miss => u64::from(length) / RETRY_SHARE,
             Lookup::Cached(..) | Lookup::Checked(_) | Lookup::Loading(_) => {
-                u64::from(length) + READ_COST_BYTES
+                u64::from(length)
+                    + gap.map_or(READ_COST_BYTES, |gap| READ_COST_BYTES.min(gap.into()))
             }
         };
         self.bytes = (self.bytes + saved).min(UNUSED_MAX * self.window_cost);
@@ -115,10 +132,30 @@ impl Grid {
     }
 }
 
+/// The memory of a window, which counts the reads and responses that still refer to it.
+#[derive(Clone, Debug)]
+struct Buffer(Arc<Bytes>);
+
+impl Buffer {
+    fn share(&self) -> Bytes {
+        Bytes::from_owner(self.clone())
+    }
+
+    fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 #[derive(Debug)]
 enum State {
     Reading,
-    Cached(Bytes),
+    Cached(Buffer),
     /// The window cannot be read whole, so each read fetches only its own payloads.
     Unreadable,
 }
@@ -239,7 +276,7 @@ impl Windows {
     /// readable length: later bytes are in the tail cache or still being written.
     pub fn seek(&mut self, entry: &LocatedRow, limit: impl Fn(u32) -> u32) -> Lookup {
         let found = self.find(entry, limit);
-        self.savings.count(&found, entry.row.length);
+        self.savings.count(&found, entry);
         found
     }
 
@@ -260,9 +297,9 @@ impl Windows {
                 let length = entry.row.length;
                 let found = match &window.state {
                     State::Cached(bytes) if window.checked.has(at, length) => {
-                        Lookup::Checked(bytes.slice(at as usize..(at + length) as usize))
+                        Lookup::Checked(bytes.share().slice(at as usize..(at + length) as usize))
                     }
-                    State::Cached(bytes) => Lookup::Cached(id, bytes.clone()),
+                    State::Cached(bytes) => Lookup::Cached(id, bytes.share()),
                     State::Reading | State::Unreadable => Lookup::Loading(id),
                 };
                 if is_first && follows {
@@ -373,7 +410,7 @@ impl Windows {
         self.shrink(self.bytes_max - u64::from(self.grid.bytes))
     }
 
-    /// Evicts down to `max` bytes. Returns false if all remaining windows are being read.
+    /// Evicts down to `max` bytes. Returns false if all remaining windows are in use.
     #[inline(always)]
     fn shrink(&mut self, max: u64) -> bool {
         while self.bytes > max {
@@ -401,8 +438,12 @@ impl Windows {
         };
         let count = self.order.len();
         (0..count).map(|step| (first + step) % count).find(|at| {
-            let window = self.known.get(&self.order[*at]);
-            !window.is_some_and(|window| matches!(window.state, State::Reading))
+            match self.known.get(&self.order[*at]).map(|window| &window.state) {
+                Some(State::Reading) => false,
+                // Its memory would stay allocated, outside the cache's limit.
+                Some(State::Cached(bytes)) => !bytes.is_shared(),
+                Some(State::Unreadable) | None => true,
+            }
         })
     }
 
@@ -434,16 +475,23 @@ impl Windows {
             .collect()
     }
 
-    /// Stores the result of reading a window.
-    pub fn ended(&mut self, id: WindowId, result: Result<Bytes, DiskError>) {
+    /// Stores the result of reading a window, and returns it for the reads that wait.
+    pub fn ended(
+        &mut self,
+        id: WindowId,
+        result: Result<Bytes, DiskError>,
+    ) -> Result<Bytes, DiskError> {
         let window = self.known.get_mut(&id);
         let Some(window) = window.filter(|window| matches!(window.state, State::Reading)) else {
-            return;
+            return result;
         };
-        match result {
-            Ok(bytes) => window.state = State::Cached(bytes),
-            Err(_) => self.mark_unreadable(id),
-        }
+        let Ok(bytes) = result else {
+            self.mark_unreadable(id);
+            return result;
+        };
+        let buffer = Buffer(Arc::new(bytes));
+        window.state = State::Cached(buffer.clone());
+        Ok(buffer.share())
     }
 
     /// Marks a payload as verified, if `copy` is still the window's cached buffer.
@@ -453,13 +501,13 @@ impl Windows {
         // The window may have been evicted and reread meanwhile.
         if let Some(window) = window
             && let State::Cached(bytes) = &window.state
-            && bytes.as_ptr() == copy.as_ptr()
+            && bytes.0.as_ptr() == copy.as_ptr()
         {
             window.checked.insert(entry.at - start, entry.row.length);
         }
     }
 
-    /// Drops all windows of a freed segment.
+    /// Drops all windows of a segment.
     pub fn forget_segment(&mut self, segment: u32) {
         let here = |id: &&WindowId| id.segment == segment;
         let gone: Vec<WindowId> = self.known.keys().filter(here).copied().collect();

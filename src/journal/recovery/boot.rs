@@ -3,9 +3,9 @@
 use crate::entry::{Index, Slice, StreamId};
 use crate::error::JournalError;
 use crate::format::group::UNIT;
-use crate::format::pages::PageId;
+use crate::format::pages::{PageBatch, PageId, RunId, RunRecord};
 use crate::index::cache::{PageCache, ReadView};
-use crate::index::catalog::{Catalog, page_batch_range};
+use crate::index::catalog::Catalog;
 use crate::index::parts::Part;
 use crate::index::rescan::Rescan;
 use crate::index::unfold::Unfolding;
@@ -32,22 +32,40 @@ impl BootIndex<'_> {
     pub fn unfold(&mut self, stream: StreamId, part: &Part) -> Result<Vec<Part>, JournalError> {
         let mut unfolding = Unfolding::of(stream, part);
         while let Err(page) = unfolding.step(self.catalog, self.pages) {
-            self.read(page)?;
+            self.read(self.catalog.batch_of(page))?;
         }
         Ok(unfolding.finish())
     }
 
-    /// Reads the batch that contains `page`. Rebuilds the segment's index if that fails.
-    fn read(&mut self, page: PageId) -> Result<(), JournalError> {
-        let id = page.batch_start();
-        let (file, at, length) = page_batch_range(self.catalog, id);
-        let at = Position(at);
-        for _ in 0..READ_TRIES {
-            match read_with_retries(self.directory, file, at, ByteCount(length)) {
+    /// Returns whether sorting has left out the entries of a run.
+    pub fn is_left_out(&mut self, id: RunId) -> Result<bool, JournalError> {
+        let sorted = self
+            .catalog
+            .segments
+            .get(&id.segment)
+            .and_then(|it| it.sorted);
+        let Some(header) = sorted.filter(|header| id.run < header.footer.runs) else {
+            return Ok(false);
+        };
+        let (page, offset) = header.footer.run(id.run);
+        let page = PageId {
+            segment: id.segment,
+            page,
+        };
+        self.read(self.catalog.batch_of(page))?;
+        let page = self.pages.get(page);
+        Ok(page.is_some_and(|page| RunRecord::read(&page[offset..]).rows == 0))
+    }
+
+    /// Reads a batch of footer pages. Rebuilds the segment's index if that fails.
+    fn read(&mut self, batch: PageBatch) -> Result<(), JournalError> {
+        let segment = &self.catalog.segments[&batch.first.segment];
+        for attempt in 0..READ_TRIES {
+            let range = segment.range_of_pages(batch.pages(), attempt);
+            let (at, length) = (Position(range.start.into()), ByteCount(range.len() as u64));
+            match read_with_retries(self.directory, segment.file, at, length) {
                 Ok(block) => {
-                    let bytes = block.freeze();
-                    let whole = bytes.len() as u64 == length;
-                    if self.pages.insert(self.incarnation, id, &bytes) && whole {
+                    if self.pages.insert(self.incarnation, batch, &block.freeze()) {
                         return Ok(());
                     }
                 }
@@ -55,7 +73,7 @@ impl BootIndex<'_> {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.rescan(id.segment)
+        self.rescan(batch.first.segment)
     }
 
     /// Rebuilds the index of a segment whose footer is unreadable.
@@ -160,7 +178,8 @@ impl BootReader<'_> {
             match error {
                 PlanError::Error(error) => return Err(error),
                 PlanError::Lost(lost) => return Err(lost.into()),
-                PlanError::Missing(id) => index.read(id)?,
+                PlanError::Missing(batch) => index.read(batch)?,
+                PlanError::Switching => return Err(JournalError::Busy),
                 PlanError::Folded(id) => {
                     let stream = index.catalog.streams.get(id.stream);
                     let part = stream.and_then(|it| it.parts.get(it.part_at(id.first)?));

@@ -28,6 +28,7 @@ impl Recovery<'_> {
         closed: bool,
     ) -> Result<Discovery, JournalError> {
         self.find_segments(closed)?;
+        self.assign_sorted_files(&superblock)?;
         self.load_table(&mut superblock)?;
         self.resolve_overlaps()?;
         // The clean stop was that of the superseded segments.

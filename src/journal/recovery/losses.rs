@@ -192,8 +192,12 @@ impl Rebuild<'_> {
     }
 
     /// Returns whether the original of this relocated row still exists.
-    pub(super) fn has_original(&self, row: &Row) -> bool {
-        self.original(row).is_some()
+    pub(super) fn has_original(&mut self, row: &Row) -> Result<bool, JournalError> {
+        let Some((_, part)) = self.original(row) else {
+            return Ok(false);
+        };
+        let run = part.newest_run();
+        Ok(!self.boot_index().is_left_out(run)?)
     }
 
     /// Splits the source part at a relocated row, to keep the originals of the entries before it.

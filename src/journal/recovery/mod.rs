@@ -16,8 +16,10 @@ pub mod recover;
 pub mod returned;
 pub mod scan;
 pub mod slots;
+pub mod sorted;
 pub mod sources;
 pub mod torn;
 
 mod quarantine;
+mod table;
 mod tail;

@@ -15,9 +15,10 @@ use crate::index::catalog::Catalog;
 use crate::index::saved::SavedSegment;
 use thalweg_runtime::FileId;
 
-use super::recover::{Discovery, Recovery, table_at};
+use super::recover::{Discovery, Recovery};
 use super::scan::{Reader, ScannedGroup};
 use super::sources::Source;
+use super::table::table_at;
 use super::torn::{Found, Loss, Verdict};
 
 impl Recovery<'_> {
@@ -81,6 +82,7 @@ impl Recovery<'_> {
                 self.quarantined.entry(file).or_default();
             }
         }
+        self.keep_remains_of_sorted(damage);
         self.quarantined.extend(&self.diverged);
         (self.quarantined).extend(self.displaced.iter().map(|it| (it.1.file, it.0)));
         for (number, file) in &self.unlisted {
@@ -90,16 +92,25 @@ impl Recovery<'_> {
                 self.quarantined.insert(*file, *number);
             }
         }
+        self.apply_quarantine(catalog, &used);
+        Ok(catalog.quarantined.len() > stored)
+    }
+
+    /// Keeps the quarantined files from being recycled or sorted. The `used` ones hold segments.
+    fn apply_quarantine(&mut self, catalog: &mut Catalog, used: &BTreeSet<FileId>) {
         for file in self.quarantined.keys() {
             self.next_file = self.next_file.max(file.0.saturating_add(1));
-            if self.spare.contains(file) || self.diverged.contains_key(file) && !is_used(*file) {
+            if self.spare.contains(file) || self.diverged.contains_key(file) && !used.contains(file)
+            {
                 report_quarantined(*file);
             }
+        }
+        for segment in catalog.segments.values_mut() {
+            segment.sort.is_quarantined = self.quarantined.contains_key(&segment.file);
         }
         self.spare.retain(|it| !self.quarantined.contains_key(it));
         catalog.freed_file_max = self.spare.iter().max().map_or(0, |file| file.0);
         catalog.quarantined = std::mem::take(&mut self.quarantined);
-        Ok(catalog.quarantined.len() > stored)
     }
 
     /// Returns whether a table may omit `segment` although not all its entries have been deleted.
@@ -133,8 +144,11 @@ impl Recovery<'_> {
             return Ok(());
         }
         for source in log.sources.iter().filter(|it| it.segment < header.segment) {
-            let listed = table.get(&source.segment).map(|it| (it.first, it.used));
-            if listed != Some((source.first, source.used))
+            // The segment may have been sorted since the table was written.
+            let is_listed = table.get(&source.segment).is_some_and(|it| {
+                it.first == source.first && (it.used == source.used || source.sorted.is_some())
+            });
+            if !is_listed
                 && (is_broken
                     || self.is_suspect(catalog, source.segment)
                     || is_added(source.file.file, &table, freed_file_max))

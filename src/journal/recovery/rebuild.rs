@@ -150,6 +150,7 @@ impl<'a> Rebuild<'a> {
         segment.first = source.first;
         segment.used = source.used;
         segment.footer = source.footer;
+        segment.sorted = source.sorted;
         if source.footer.is_some() {
             segment.index = None;
         }
@@ -170,6 +171,12 @@ impl<'a> Rebuild<'a> {
                 return Ok(rows);
             }
             let segment = source.segment;
+            if source.sorted.is_some() {
+                thalweg_base::error!(segment, "neither footer of a sorted file can be read");
+                // This quarantines the file, which may have entries that no stream knows.
+                source.has_diverged = true;
+                return Ok(Vec::new());
+            }
             thalweg_base::warn!(segment, "a footer cannot be read; scanning");
             source.scan(self.directory, self.incarnation, Sequence(u64::MAX))?;
             if let Some(segment) = self.catalog.segments.get_mut(&segment) {
@@ -245,7 +252,7 @@ impl<'a> Rebuild<'a> {
                 continue;
             }
             self.unfold_for(&seen.row)?;
-            if seen.corrupt && self.has_original(&seen.row) {
+            if seen.corrupt && self.has_original(&seen.row)? {
                 continue;
             }
             self.keep_originals(&seen.row);

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use crate::damage::Damage;
 use crate::entry::{Index, Sequence};
 use crate::error::JournalError;
-use crate::format::group::{Kind, rows};
+use crate::format::sorted::SortedHeader;
 use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
 use crate::index::catalog::{Catalog, Quarantined, Tail};
-use crate::index::saved::{SavedSegment, freed_file_max, read_quarantined, read_table, saved_from};
+use crate::index::saved::SavedSegment;
 use crate::requests::{Replay, Settings};
 use thalweg_runtime::disk::Found as FoundFile;
 use thalweg_runtime::{BlockPool, Directory, FileId};
@@ -59,7 +59,11 @@ pub struct Recovery<'a> {
     pub settings: Settings,
     pub directory: &'a mut dyn Directory,
     pub pool: &'a BlockPool,
-    files: Vec<FoundFile>,
+    /// All files but the sorted ones.
+    pub files: Vec<FoundFile>,
+    pub sorted: BTreeMap<FileId, (FoundFile, SortedHeader)>,
+    /// The sorted files whose predecessors still exist, and are among the spares.
+    pub superseding: Vec<FileId>,
     /// The file of each segment.
     pub segments: BTreeMap<u32, FoundFile>,
     /// The newest table of segments that is durable, if there is one.
@@ -80,7 +84,7 @@ pub struct Recovery<'a> {
     /// The spare files that hold a segment which the table does not list, with its number.
     pub unlisted: Vec<(u32, FileId)>,
     /// The spare files that hold a segment of another journal.
-    foreign: Vec<FileId>,
+    pub foreign: Vec<FileId>,
     /// The files whose place in the log another file has, with their segments. They are kept.
     pub displaced: Vec<(u32, FoundFile)>,
     /// The files with nothing but seals, whose place returned segments have taken again.
@@ -123,6 +127,7 @@ pub fn recover(
 ) -> Result<Recovered, JournalError> {
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let superblock = recovery.superblock()?;
+    recovery.find_sorted_files()?;
     let mut log = recovery.find_log(superblock)?;
     recovery.keep_foreign_files()?;
     let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
@@ -133,6 +138,7 @@ pub fn recover(
     } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
     recovery.keep_returned_files(&catalog);
     let has_quarantined = recovery.update_quarantine(&log, &mut catalog, &damage)?;
+    recovery.remove_obsolete_files()?;
     let (tail, superblock) = recovery.end_log(&log, &mut catalog)?;
     Ok(Recovered {
         missed: recovery.index_of_missed(&catalog, &damage),
@@ -173,6 +179,8 @@ impl<'a> Recovery<'a> {
             pool,
             next_file: files.iter().map(|found| found.file.0).max().unwrap_or(0) + 1,
             files,
+            sorted: BTreeMap::new(),
+            superseding: Vec::new(),
             segments: BTreeMap::new(),
             table: BTreeMap::new(),
             table_segment: 0,
@@ -298,58 +306,6 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Reads the table that the superblock names. A segment older than the newest in it and not
-    /// named by it was freed; its file may be used again.
-    pub(super) fn load_table(&mut self, superblock: &mut Superblock) -> Result<(), JournalError> {
-        let Some((segment, at)) = superblock.table else {
-            return Ok(());
-        };
-        self.table_segment = segment;
-        let others = self.displaced.iter().filter(|it| it.0 == segment);
-        let files = self.segments.get(&segment).into_iter();
-        for file in files.chain(others.map(|it| &it.1)) {
-            let mut reader = Reader::new(self.directory, *file);
-            (
-                self.table,
-                self.saved_from,
-                self.quarantined,
-                self.freed_file_max,
-            ) = table_at(&mut reader, at, self.settings.incarnation)?;
-            if !self.table.is_empty() {
-                break;
-            }
-        }
-        let Some(newest) = self.table.keys().next_back().copied() else {
-            thalweg_base::error!(
-                segment,
-                at,
-                "the table of segments cannot be read; scanning all"
-            );
-            superblock.table = None;
-            superblock.replay_from = 0;
-            return Ok(());
-        };
-        let table = &self.table;
-        // Of several files with one segment, the log continues from the one that the table lists.
-        for (number, found) in &mut self.displaced {
-            let is_listed = table.get(number).is_some_and(|it| it.file == found.file);
-            if let Some(chosen) = self.segments.get_mut(number).filter(|_| is_listed) {
-                std::mem::swap(chosen, found);
-            }
-        }
-        let (spare, unlisted) = (&mut self.spare, &mut self.unlisted);
-        self.segments.retain(|number, found| {
-            let is_newer = *number > newest && !self.quarantined.contains_key(&found.file);
-            let live = is_newer || table.contains_key(number);
-            if !live {
-                spare.push(found.file);
-                unlisted.push((*number, found.file));
-            }
-            live
-        });
-        Ok(())
-    }
-
     /// Verifies the footers of the sealed segments to replay. A segment with a bad footer is
     /// scanned for lost groups, whose indexes would otherwise be reused. Returns the losses and the
     /// number of scan items.
@@ -364,7 +320,7 @@ impl<'a> Recovery<'a> {
         let incarnation = self.settings.incarnation;
         let mut available = self.settings.index_cache_bytes.as_usize();
         for source in sources.iter_mut().filter(|source| source.replayed) {
-            let Some(footer) = source.footer else {
+            let Some(footer) = source.footer.filter(|_| source.sorted.is_none()) else {
                 continue;
             };
             let mut reader = FooterReader::new(self.directory, incarnation, source, footer);
@@ -399,7 +355,10 @@ impl<'a> Recovery<'a> {
                 before = Some(Sequence(saved.first.0 - 1));
                 break;
             }
-            sources.extend(file.map(|file| Source::of(saved, *file, replayed)));
+            sources.extend(file.map(|file| match self.header_in(file.file) {
+                Some(header) => Source::of_sorted(header, *file, replayed),
+                None => Source::of(saved, *file, replayed),
+            }));
         }
         (sources, before)
     }
@@ -449,9 +408,19 @@ impl<'a> Recovery<'a> {
             ..ScanFilter::all(self.settings.incarnation, 0)
         };
         for (number, file) in self.segments.range(from..) {
+            if let Some(header) = self.header_in(file.file) {
+                found.push(Found {
+                    segment: *number,
+                    item: Item::Sorted(header),
+                });
+                continue;
+            }
             filter.segment = *number;
             let next = self.segments.range(number + 1..).next();
-            filter.before = first_of(self.directory, filter.incarnation, next)?;
+            filter.before = match next.and_then(|(_, next)| self.header_in(next.file)) {
+                Some(header) => header.first,
+                None => first_of(self.directory, filter.incarnation, next)?,
+            };
             let mut reader = match last {
                 Some(_) => Reader::skimming(self.directory, *file),
                 None => Reader::new(self.directory, *file),
@@ -478,6 +447,13 @@ impl<'a> Recovery<'a> {
     /// `before` on.
     fn add_scanned(&self, sources: &mut Vec<Source>, kept: &[Found], before: usize) {
         for (number, found) in (before..).zip(kept) {
+            if let Item::Sorted(header) = found.item {
+                sources.push(Source::of_sorted(
+                    header,
+                    self.segments[&found.segment],
+                    true,
+                ));
+            }
             let Item::Group(group) = &found.item else {
                 continue;
             };
@@ -499,6 +475,7 @@ impl<'a> Recovery<'a> {
                     replayed: true,
                     pages: Vec::new(),
                     has_diverged: self.diverged.values().any(|it| *it == found.segment),
+                    sorted: None,
                 });
             }
             if let Some(source) = sources.last_mut() {
@@ -533,46 +510,4 @@ pub(super) fn first_of(
         }
     }
     Ok(first)
-}
-
-/// A segment table, the group since which every stream has been checkpointed, the quarantine, and
-/// `Catalog::freed_file_max`.
-type Table = (
-    BTreeMap<u32, SavedSegment>,
-    Sequence,
-    Quarantined,
-    Option<u32>,
-);
-
-/// Reads the segment table in the group at `at`. Returns an empty table if it is unreadable.
-pub(super) fn table_at(
-    reader: &mut Reader<'_>,
-    at: u32,
-    incarnation: u64,
-) -> Result<Table, JournalError> {
-    let at = u64::from(at);
-    let Some(group) = group_at(reader, at, incarnation)? else {
-        return Ok(Table::default());
-    };
-    let Some(bytes) = reader.view(at, group.header.length as usize)? else {
-        return Ok(Table::default());
-    };
-    let rows = rows(&group.header, bytes).unwrap_or_default();
-    let table = rows
-        .iter()
-        .rev()
-        .find(|(row, _)| row.kind == Kind::Segments);
-    let table = table.and_then(|(row, at)| {
-        let payload = bytes.get(*at as usize..(*at + row.length) as usize)?;
-        let fits = row.matches(payload);
-        fits.then(|| {
-            (
-                read_table(payload),
-                saved_from(row),
-                read_quarantined(payload),
-                freed_file_max(row),
-            )
-        })
-    });
-    Ok(table.unwrap_or_default())
 }

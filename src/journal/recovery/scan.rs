@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::entry::Sequence;
 use crate::error::JournalError;
 use crate::format::group::{BadHeader, HEADER_BYTES, Header, Row, UNIT, rows_in};
+use crate::format::sorted::SortedHeader;
 use thalweg_base::limits::{READ_TRIES, READS_AGAIN_MAX, UNREADABLE_UNITS_MAX};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::disk::Found;
@@ -198,10 +199,12 @@ pub struct ScannedGroup {
     pub unreadable: bool,
 }
 
-/// One element of a segment scan: a group or a gap.
+/// One element of a segment scan: a group, a gap, or a whole sorted file.
 #[derive(Clone, Debug)]
 pub enum Item {
     Group(ScannedGroup),
+    /// A sorted file, which stands for groups that were all flushed.
+    Sorted(SortedHeader),
     /// Invalid bytes after which the log continues, or may have continued if some blocks are
     /// unreadable. `unreadable` counts those blocks.
     Gap {
@@ -213,7 +216,7 @@ impl Item {
     pub fn group(&self) -> Option<&ScannedGroup> {
         match self {
             Self::Group(group) => Some(group),
-            Self::Gap { .. } => None,
+            Self::Sorted(_) | Self::Gap { .. } => None,
         }
     }
 
@@ -221,7 +224,7 @@ impl Item {
     pub fn unreadable(&self) -> u64 {
         match self {
             Self::Gap { unreadable } => *unreadable,
-            Self::Group(_) => 0,
+            Self::Group(_) | Self::Sorted(_) => 0,
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::entry::Sequence;
 use crate::error::JournalError;
 use crate::format::group::{Row, UNIT, rows_in};
 use crate::format::pages::{Footer, PageId, RowRecord, RunRecord, belongs_to, is_valid_page};
+use crate::format::sorted::SortedHeader;
 use crate::index::parts::NONE;
 use crate::index::saved::SavedSegment;
 use thalweg_runtime::disk::Found as FoundFile;
@@ -43,6 +44,8 @@ pub struct Source {
     pub pages: Vec<u8>,
     /// Whether the file has flushed groups that are not part of the log.
     pub has_diverged: bool,
+    /// The file's header, if it is a sorted one.
+    pub sorted: Option<SortedHeader>,
 }
 
 /// A segment listed in the segment table but missing from the directory.
@@ -85,6 +88,22 @@ impl Source {
             replayed,
             pages: Vec::new(),
             has_diverged: false,
+            sorted: None,
+        }
+    }
+
+    /// Creates the source for a sorted file, which describes itself.
+    pub fn of_sorted(header: SortedHeader, file: FoundFile, replayed: bool) -> Self {
+        let saved = SavedSegment {
+            number: header.segment,
+            file: file.file,
+            used: header.length,
+            first: header.first,
+            footer: Some(header.footer),
+        };
+        Self {
+            sorted: Some(header),
+            ..Self::of(&saved, file, replayed)
         }
     }
 
@@ -157,7 +176,8 @@ impl Source {
         directory: &mut dyn Directory,
         incarnation: u64,
     ) -> Result<bool, JournalError> {
-        let Some(footer) = self.footer.filter(|it| !self.replayed && it.pages() > 0) else {
+        let is_verified = self.replayed || self.sorted.is_some();
+        let Some(footer) = self.footer.filter(|it| !is_verified && it.pages() > 0) else {
             return Ok(false);
         };
         let mut reader = FooterReader {
@@ -166,6 +186,7 @@ impl Source {
             incarnation,
             segment: self.segment,
             footer,
+            second: None,
         };
         Ok(reader.page(footer.pages() - 1)?.is_none())
     }
@@ -228,7 +249,7 @@ impl Source {
             // One read for all. Payloads that fail their checksum are reread individually.
             reader.view(start, (end.max(start + UNIT as u64) - start) as usize)?;
             for seen in together {
-                if let Some(payload) = payload(&mut reader, seen)? {
+                if let Some(payload) = payload(&mut reader, &seen.row, seen.at)? {
                     found.insert(seen.at, payload.to_vec());
                 }
             }
@@ -239,18 +260,19 @@ impl Source {
 }
 
 /// Returns a row's payload if it is readable and matches its checksum.
-fn payload<'r>(
+pub fn payload<'r>(
     reader: &'r mut Reader<'_>,
-    seen: &FoundRow,
+    row: &Row,
+    at: u32,
 ) -> Result<Option<&'r [u8]>, JournalError> {
-    let start = seen.at as usize / UNIT * UNIT;
-    let skip = seen.at as usize - start;
-    let inside = skip..skip + seen.row.length as usize;
+    let start = at as usize / UNIT * UNIT;
+    let skip = at as usize - start;
+    let inside = skip..skip + row.length as usize;
     let units = inside.end.next_multiple_of(UNIT).max(UNIT);
     let range = inside.clone();
     let bytes = reader.view_of(start as u64, units, |bytes| {
         let payload = bytes.get(range.clone());
-        payload.is_some_and(|payload| seen.row.matches(payload))
+        payload.is_some_and(|payload| row.matches(payload))
     })?;
     Ok(bytes.and_then(|bytes| bytes.get(inside)))
 }
@@ -263,6 +285,8 @@ pub struct FooterReader<'a> {
     incarnation: u64,
     segment: u32,
     footer: Footer,
+    /// The second footer of a sorted file, for pages that are invalid in the first.
+    pub second: Option<Footer>,
 }
 
 impl<'a> FooterReader<'a> {
@@ -279,24 +303,30 @@ impl<'a> FooterReader<'a> {
             incarnation,
             segment: source.segment,
             footer,
+            second: source.sorted.map(|header| header.footers()[1]),
         }
     }
 
     /// Returns a footer page, or `None` if it is invalid.
-    fn page(&mut self, page: u32) -> Result<Option<&[u8]>, JournalError> {
+    pub fn page(&mut self, page: u32) -> Result<Option<&[u8]>, JournalError> {
         let start = page as usize * UNIT;
         if let Some(known) = self.pages.get(start..start + UNIT) {
             return Ok(Some(known));
         }
-        let at = u64::from(self.footer.at) + start as u64;
+        let mut at = u64::from(self.footer.at) + start as u64;
         let id = PageId {
             segment: self.segment,
             page,
         };
         let (incarnation, footer) = (self.incarnation, self.footer);
-        self.reader.view_of(at, UNIT, |bytes| {
-            is_valid_page(bytes, incarnation, id) && belongs_to(bytes, footer)
-        })
+        let is_valid =
+            |bytes: &[u8]| is_valid_page(bytes, incarnation, id) && belongs_to(bytes, footer);
+        if let Some(second) = self.second
+            && self.reader.view_of(at, UNIT, is_valid)?.is_none()
+        {
+            at = second.page_at(page).into();
+        }
+        self.reader.view_of(at, UNIT, is_valid)
     }
 
     /// Returns all pages, or `None` if one is invalid.

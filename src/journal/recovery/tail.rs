@@ -3,7 +3,7 @@
 use crate::entry::Sequence;
 use crate::error::JournalError;
 use crate::format::group::{HEADER_BYTES, Header, UNIT};
-use crate::format::superblock::Superblock;
+use crate::format::superblock::{Superblock, VERSION_WITH_SORTING};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Block, BlockPool, FileId};
@@ -27,7 +27,10 @@ impl Recovery<'_> {
         if !before.clean {
             self.write_again(kept, log.verdict.flushed)?;
         }
-        let superblock = next_session(before, &log.items, log.verdict.last);
+        let mut superblock = next_session(before, &log.items, log.verdict.last);
+        if catalog.segments.values().any(|it| it.sorted.is_some()) {
+            superblock.version = VERSION_WITH_SORTING;
+        }
         slots::store(&superblock, self.directory, self.pool)?;
         self.remove_torn(kept, torn, catalog)?;
         if before.flushed > last_group(kept).map_or(Sequence(0), |it| it.1.header.sequence) {
@@ -149,7 +152,7 @@ impl Recovery<'_> {
         let group = &mut block.spare()[..UNIT];
         group.fill(0);
         let header = Header {
-            version: superblock.version,
+            version: superblock.group_version(),
             incarnation: self.settings.incarnation,
             sequence: tail.sequence,
             flushed: superblock.flushed,

@@ -112,13 +112,19 @@ pub fn classify(items: &[Found], bounds: LogBounds) -> Verdict {
     let mut torn_at = None;
     let mut unreadable = 0;
     for (number, found) in items.iter().enumerate() {
-        let Item::Group(group) = &found.item else {
-            unreadable += found.item.unreadable();
-            continue;
+        let (sequence, last) = match &found.item {
+            Item::Group(group) => (group.header.sequence, group.header.sequence),
+            Item::Sorted(header) => (header.first, header.last),
+            Item::Gap { unreadable: blocks } => {
+                unreadable += blocks;
+                continue;
+            }
         };
-        let sequence = group.header.sequence;
-        let claim = claims[number].max(implied_claim(group, std::mem::take(&mut unreadable) > 0));
-        if follows_skip(&group.header) {
+        let group = found.item.group();
+        let follows_unreadable = std::mem::take(&mut unreadable) > 0;
+        let implied = group.map(|group| implied_claim(group, follows_unreadable));
+        let claim = claims[number].max(implied.unwrap_or_default());
+        if group.is_some_and(|group| follows_skip(&group.header)) {
             // The loss for which numbers were skipped must stay visible until it is checkpointed.
             last_known = Some(verdict.last);
         } else if may_be_freed(items, number, bounds.freed_below) && claim.0 + 1 >= sequence.0 {
@@ -130,14 +136,14 @@ pub fn classify(items: &[Found], bounds: LogBounds) -> Verdict {
         if follows_loss {
             torn_at = verdict.on_missing(items, number, sequence, claim);
         }
-        if torn_at.is_none() && !group.intact {
+        if torn_at.is_none() && group.is_some_and(|group| !group.intact) {
             torn_at = verdict.on_corrupt(number, sequence, claim >= sequence, follows_loss);
         }
         if torn_at.is_some() {
             break;
         }
-        verdict.last = sequence;
-        last_known = Some(sequence);
+        verdict.last = last;
+        last_known = Some(last);
     }
     verdict.kept = torn_at.unwrap_or(items.len());
     let may_be_more = torn_at.is_none() && !bounds.closed;
@@ -233,7 +239,11 @@ impl Verdict {
 fn claims(items: &[Found], flushed: Sequence) -> Vec<Sequence> {
     let mut claims = vec![flushed; items.len() + 1];
     for (number, found) in items.iter().enumerate().rev() {
-        let claim = found.item.group().map_or(flushed, |it| it.header.flushed);
+        let claim = match &found.item {
+            Item::Group(group) => group.header.flushed,
+            Item::Sorted(header) => header.last,
+            Item::Gap { .. } => flushed,
+        };
         claims[number] = claims[number + 1].max(claim);
     }
     claims

@@ -13,9 +13,10 @@ use crate::format::group::{
     HEADER_BYTES, Header, Kind, ROW_BYTES, Row, UNIT, VERSION, padded, put, rows,
 };
 use crate::format::pages::{
-    FOOTER_ROW_BYTES, Footer, PageId, ROWS_PER_PAGE, RUNS_PER_PAGE, RowRecord, RunId, RunRecord,
-    seal_page,
+    FOOTER_ROW_BYTES, Footer, PageBatch, PageId, ROWS_PER_PAGE, RUNS_PER_PAGE, RowRecord, RunId,
+    RunRecord, seal_page,
 };
+use crate::format::sorted::{FOOTER_AT, SortedHeader};
 use crate::format::superblock::Superblock;
 use crate::index::cache::PageCache;
 use crate::index::parts::Part;
@@ -23,6 +24,7 @@ use crate::index::saved::{read_state, read_table, write_parts};
 use thalweg_base::crc::crc32c;
 use thalweg_base::random::{Random, fuzz_runs};
 use thalweg_runtime::counting::rise;
+use thalweg_runtime::{BlockPool, FileId};
 
 const INCARNATION: u64 = 77;
 
@@ -231,7 +233,11 @@ fn read_pages(bytes: &[u8]) -> bool {
     let footer = FOOTER;
     let mut cache = PageCache::default();
     let batch = Bytes::copy_from_slice(bytes);
-    let is_whole = bytes.len() == 2 * UNIT && cache.insert(INCARNATION, PAGE, &batch);
+    let pages = PageBatch {
+        first: PAGE,
+        count: 2,
+    };
+    let is_whole = bytes.len() == 2 * UNIT && cache.insert(INCARNATION, pages, &batch);
     if let Some(page) = cache.get(PAGE) {
         for number in 0..RUNS_PER_PAGE {
             let record = RunRecord::read(&page[footer.run(number).1..]);
@@ -325,4 +331,44 @@ fn corrupt_segment_tables_never_panic_and_are_parsed_in_bounded_memory() {
     };
 
     fuzz_parser("table", table, |_| {}, read);
+}
+
+#[test]
+fn a_corrupt_header_of_a_sorted_file_is_rejected_or_has_valid_positions() {
+    let header = SortedHeader {
+        incarnation: INCARNATION,
+        segment: 2,
+        first: Sequence(5),
+        last: Sequence(9),
+        generation: 1,
+        file: FileId(4),
+        origin: FileId(2),
+        length: 8 * UNIT as u32,
+        footer: Footer {
+            at: FOOTER_AT,
+            ..FOOTER
+        },
+    };
+    let valid = header.encode(&BlockPool::default());
+    let fix_checksum = |bytes: &mut [u8]| {
+        if bytes.len() >= 60 {
+            put(bytes, 56, crc32c(&bytes[..56]).to_le_bytes());
+        }
+    };
+    let read = |bytes: &[u8]| {
+        let mut page = [0; UNIT];
+        let length = bytes.len().min(UNIT);
+        page[..length].copy_from_slice(&bytes[..length]);
+        let footers = SortedHeader::read(&page).map(|header| header.footers());
+        footers
+            .inspect(|[first, second]| assert!(first.page_at(first.pages()) <= second.at))
+            .is_some()
+    };
+
+    fuzz_parser(
+        "sorted header",
+        |_| valid[..60].to_vec(),
+        fix_checksum,
+        read,
+    );
 }

@@ -72,8 +72,10 @@ impl Model {
                 &mut Caller::default(),
             );
             let journal = Journal::open(settings, directory, pool, Now::default(), replay);
+            let mut journal = journal.expect("it opens");
+            journal.share_device(shards);
             Shard {
-                journal: journal.expect("it opens"),
+                journal,
                 disk,
                 waiting: VecDeque::new(),
             }
@@ -242,6 +244,30 @@ fn shards_share_3000_operations_a_second_with_a_p99_of_5_ms() {
         assert!(
             (1_500..3_000).contains(&limits.iter().sum::<u64>()),
             "{device:?}, {limits:?}"
+        );
+    }
+}
+
+#[test]
+fn thirty_two_shards_stall_in_few_writes_and_are_paced_only_by_a_limited_device() {
+    let mut model = Model::warmed(32, Device::Budgeted, Load::Open);
+    let counts = |model: &Model| {
+        let writers = model.shards.iter().map(|it| &it.journal.writer);
+        writers.fold((0, 0), |sum, it| {
+            (sum.0 + it.pacer.stalls, sum.1 + it.counts().groups)
+        })
+    };
+
+    let before = counts(&model);
+    model.run(Load::Open, Span::seconds(4));
+
+    let (stalls, groups) = (counts(&model).0 - before.0, counts(&model).1 - before.1);
+    assert!(stalls * 20 <= groups, "{stalls} of {groups}");
+    for device in [Device::Unlimited, Device::Noisy] {
+        assert_eq!(
+            Model::warmed(32, device, Load::Open).limits(),
+            [0; 0],
+            "{device:?}"
         );
     }
 }

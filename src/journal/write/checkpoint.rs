@@ -55,6 +55,9 @@ pub struct Checkpoints {
     /// The write group in which the last round over all streams started. A loss before it cannot
     /// include any stream's newest checkpoint.
     pub saved_from: Sequence,
+    /// Whether a segment has got another file since the last table. Recovery finds that file by
+    /// itself, but needs the table to name one that is missing.
+    pub is_table_outdated: bool,
 }
 
 impl Checkpoints {
@@ -127,6 +130,7 @@ impl Checkpoints {
     /// Records that the table is staged after the states of the slots below `next`.
     pub fn table_staged(&mut self, next: u32, table: Round) {
         self.round = table;
+        self.is_table_outdated = false;
         // Wrap around even if streams were added meanwhile: a round for only those would leave the
         // old ones pinning their segments.
         self.cursor = if next >= self.slots { 0 } else { next };

@@ -159,7 +159,7 @@ impl Writer {
             self.superblock.replay_from = replay_from;
         } else if self.closing && self.is_drained() && !self.unsealed {
             self.superblock.clean = true;
-        } else if !self.awaits_version() {
+        } else if self.version >= self.superblock.version {
             return;
         }
         self.superblock.flushed = flushed;

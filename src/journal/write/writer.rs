@@ -5,7 +5,7 @@ use crate::entry::{Index, Placed, Sequence, StreamId};
 use crate::error::JournalError;
 use crate::files::next::{Files, FilesFound, Need};
 use crate::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
-use crate::format::superblock::Superblock;
+use crate::format::superblock::{Superblock, VERSION_WITH_SORTING};
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::requests::Settings;
@@ -102,7 +102,9 @@ pub struct Writer {
     pub(super) superblock_in_flight: bool,
     /// The format version that is durable in the superblock.
     pub(super) version: u16,
-    pub(super) pool: BlockPool,
+    /// Whether sorting is enabled, and not paused after a failed write.
+    pub may_sort: bool,
+    pub pool: BlockPool,
     pub(super) groups_in_flight: usize,
     pub(super) writes_durable: bool,
     pub(super) counts: Counts,
@@ -160,7 +162,12 @@ impl Writer {
             catalog,
             cache: Cache::default(),
             files: Files::new(&settings, start.files, now.ticks),
-            appender: Appender::new(config, start.superblock.version, pool.clone(), start.tail),
+            appender: Appender::new(
+                config,
+                start.superblock.group_version(),
+                pool.clone(),
+                start.tail,
+            ),
             relaxed: None,
             pacer: Pacer::default(),
             scheduler: Scheduler::new(pool.clone()),
@@ -169,6 +176,7 @@ impl Writer {
             superblock: start.superblock,
             superblock_in_flight: false,
             version: start.superblock.version,
+            may_sort: false,
             pool,
             groups_in_flight: JOURNAL_GROUPS_IN_FLIGHT,
             writes_durable: JOURNAL_WRITES_DURABLE,
@@ -223,9 +231,21 @@ impl Writer {
     /// the groups as damaged.
     pub fn put_truncation(&mut self, stream: StreamId, end: Index) -> Result<Placed, JournalError> {
         let placed = self.put(&Row::bare(Kind::Truncate, stream, end), &[], &[], None)?;
-        self.superblock.version = VERSION_WITH_TRUNCATION;
+        self.superblock.version = self.superblock.version.max(VERSION_WITH_TRUNCATION);
         self.appender.version = VERSION_WITH_TRUNCATION;
         Ok(placed)
+    }
+
+    /// Raises the format version for sorted files. Returns true once that is durable.
+    pub fn allow_sorted_files(&mut self) -> bool {
+        self.superblock.version = VERSION_WITH_SORTING;
+        self.version == VERSION_WITH_SORTING
+    }
+
+    /// Returns whether the sorter runs. It stops long before its file could take producers' space.
+    #[inline]
+    pub fn is_sorting(&self) -> bool {
+        self.may_sort && !self.files.is_space_low() && !self.files.is_disk_full()
     }
 
     /// Returns whether the superblock's durable version is still below that of new groups.
@@ -332,6 +352,7 @@ impl Writer {
         let (number, file) = self.files.take_prepared();
         let sealed = self.appender.tail().segment;
         self.footers.enqueue(sealed);
+        self.catalog.segment_mut(sealed).sort.declined = None;
         self.catalog.index_bytes += self.catalog.index_mut(sealed).memory_bytes();
         self.checkpoints.schedule();
         let mut segment = Segment::new(number, file);
@@ -439,14 +460,22 @@ impl Writer {
         }
         self.footers.forget(number);
         if let Some(segment) = self.catalog.remove_segment(number) {
-            if self.catalog.quarantined.contains_key(&segment.file) {
-                report_quarantined(segment.file);
-            } else {
-                self.catalog.freed_file_max = self.catalog.freed_file_max.max(segment.file.0);
-                self.files.add_used(segment.file);
-            }
+            self.release_file(segment.file, segment.sorted.is_some());
         }
         true
+    }
+
+    /// Recycles a file that no segment uses any more, or deletes it if it is a sorted one.
+    pub fn release_file(&mut self, file: FileId, is_sorted: bool) {
+        if self.catalog.quarantined.contains_key(&file) {
+            return report_quarantined(file);
+        }
+        self.catalog.freed_file_max = self.catalog.freed_file_max.max(file.0);
+        if is_sorted {
+            self.files.add_obsolete(file);
+        } else {
+            self.files.add_used(file);
+        }
     }
 
     pub fn counts(&self) -> &Counts {

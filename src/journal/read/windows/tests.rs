@@ -13,6 +13,7 @@ fn windows() -> Windows {
 
 fn row_in(segment: u32, at: u32, length: u32) -> LocatedRow {
     LocatedRow {
+        is_sorted: false,
         row: Row {
             length,
             ..Row::bare(Kind::Entry, StreamId(16), Index(0))
@@ -43,7 +44,7 @@ fn id(number: u32) -> WindowId {
 /// Completes all scheduled window reads.
 fn complete_reads(windows: &mut Windows) {
     for (id, start, end) in windows.take_due() {
-        windows.ended(id, Ok(Bytes::from(vec![0; (end - start) as usize])));
+        let _ = windows.ended(id, Ok(Bytes::from(vec![0; (end - start) as usize])));
     }
 }
 
@@ -208,7 +209,7 @@ fn an_unreadable_window_is_not_retried() {
         at: thalweg_base::Position(0),
         errno: 5,
     };
-    windows.ended(id(0), Err(error));
+    let _ = windows.ended(id(0), Err(error));
 
     let found = windows.seek(&row_at(100, WINDOW / 8), whole);
 
@@ -244,7 +245,7 @@ fn invalidating_a_window_does_not_affect_a_read_in_flight() {
     let due = windows.take_due();
 
     windows.invalidate(id(0));
-    windows.ended(id(0), Ok(Bytes::from(vec![0; WINDOW as usize])));
+    let _ = windows.ended(id(0), Ok(Bytes::from(vec![0; WINDOW as usize])));
     let bytes = windows.bytes();
     windows.invalidate(id(0));
 
@@ -308,7 +309,7 @@ fn drain(windows: &mut Windows, segments: std::ops::Range<u32>, apart: usize) ->
             direct += f64::from(u8::from(matches!(found, Lookup::Miss)));
             for (id, start, end) in windows.take_due() {
                 window_bytes += f64::from(end - start);
-                windows.ended(id, Ok(Bytes::new()));
+                let _ = windows.ended(id, Ok(Bytes::new()));
             }
         }
     }

@@ -1,13 +1,16 @@
-//! Queries for compaction: how much of a stream can be rewritten, and how long the rest has waited.
+//! Queries for retention, compaction and fetches: how large and how old the parts of a stream are,
+//! and which can be rewritten.
 
-use thalweg_base::Ticks;
+use thalweg_base::{ByteCount, Ticks};
 
+use super::cleaning::recount::later_parts;
 use super::entry::{Index, StreamId};
 use super::error::JournalError;
 use super::format::group::Kind;
 use super::index::catalog::Segment;
 use super::index::parts::Part;
 use super::index::segment::IndexEntry;
+use super::index::streams::Stream;
 use super::journal::Journal;
 use super::requests::{Extent, Snapshots};
 
@@ -32,6 +35,54 @@ pub struct Arrival {
 }
 
 impl Journal {
+    /// Estimates the most bytes and entries that a read of `stream` from `from` on can return. The
+    /// part that holds `from` counts whole; the size of one that was split is itself an estimate.
+    pub fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
+        let stream = self.writer.catalog.streams.get(stream);
+        let parts = stream.map_or(&[][..], |stream| &stream.parts[..]);
+        let parts = &parts[parts.partition_point(|part| part.end <= from)..];
+        let bytes = parts.iter().map(|part| part.bytes).sum();
+        let entries = parts.iter().map(|part| part.rows as usize).sum();
+        (ByteCount(bytes), entries)
+    }
+
+    /// Returns the retained payload bytes of `stream`, excluding padding and tables.
+    pub fn stream_bytes(&self, stream: StreamId) -> ByteCount {
+        let stream = self.writer.catalog.streams.get(stream);
+        ByteCount(stream.map_or(0, Stream::bytes))
+    }
+
+    /// Returns a lower bound on the bytes that `stream` has without its oldest part.
+    pub fn bytes_after_oldest_extent(&self, stream: StreamId) -> ByteCount {
+        let exact = later_parts(stream, &self.writer.catalog).filter(|part| part.is_exact);
+        ByteCount(exact.map(|part| part.bytes).sum())
+    }
+
+    /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.
+    pub fn recount(&mut self, stream: StreamId) {
+        self.recount.request(stream, &self.writer);
+    }
+
+    /// Returns the oldest part of `stream`, and whether it is in a sealed segment.
+    pub fn oldest_extent(&self, stream: StreamId) -> Option<(Extent, bool)> {
+        let stream = self.writer.catalog.streams.get(stream)?;
+        let part = stream.parts.first()?;
+        let extent = part.extent(stream.first);
+        Some((extent, part.segment != self.writer.open_segment()))
+    }
+
+    /// Returns the end of the prefix of `stream` that is older than `time`, if its oldest part is
+    /// in the open segment. Such a part may grow for years and never expire as a whole.
+    pub fn old_until(&self, stream: StreamId, time: i64) -> Option<Index> {
+        let catalog = &self.writer.catalog;
+        let stream = catalog.streams.get(stream)?;
+        let open = self.writer.open_segment();
+        let part = stream.parts.first().filter(|part| part.segment == open)?;
+        let index = catalog.segments.get(&open)?.index.as_ref()?;
+        let run = index.run_of(stream.id, part.run, stream.first)?;
+        Some(index.old_until(run, stream.first, time))
+    }
+
     /// Returns the parts of `stream`, oldest first, each with whether it can be rewritten.
     pub fn extents(&self, stream: StreamId) -> impl Iterator<Item = (Extent, Reach)> {
         let replay_from = self.writer.replay_from();

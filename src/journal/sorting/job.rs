@@ -1,0 +1,324 @@
+//! The steps that write the sorted file of one segment. A job names its disk operations, and the
+//! sorter performs them one at a time.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::entry::{EntryHead, Sequence};
+use crate::format::group::{SegmentPosition, UNIT};
+use crate::format::pages::{Footer, PageId, Record, belongs_to, is_valid_page};
+use crate::format::sorted::SortedHeader;
+use crate::index::catalog::Segment;
+use crate::write::writer::Writer;
+use thalweg_base::limits::READ_TRIES;
+use thalweg_base::{ByteCount, Position, is_planted};
+use thalweg_runtime::FileId;
+
+use super::layout::{Census, Layout};
+use super::payloads::{Mismatch, Payloads};
+use super::policy::{Reason, RunTotals};
+
+/// The footer pages that one turn processes: 1,792 rows.
+const PAGES_PER_STEP: u32 = 32;
+
+/// A disk operation of a job.
+#[derive(Debug)]
+pub enum Operation {
+    Read(FileId, Range<u32>),
+    Create(FileId, ByteCount),
+    Write(FileId, Position, Bytes),
+    Flush(FileId),
+}
+
+/// What a job needs next.
+#[derive(Debug)]
+pub enum Next {
+    Perform(Operation),
+    /// The job can continue in the next turn.
+    Turn,
+    /// The job waits for the journal's own writes.
+    Wait,
+    /// The sorted file is durable.
+    Switch(SortedHeader),
+    /// The segment is not worth sorting.
+    Decline,
+    /// The source is damaged, in this entry if that is known.
+    Fail(Option<EntryHead>),
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// The first pass over the source's footer.
+    Counting(Census, RunTotals),
+    /// The second pass, which writes the new footers.
+    Placing(Layout, SortedHeader),
+    Copying(Payloads, SortedHeader),
+    /// The headers wait until this write group is durable. Otherwise a crash could undo the trim or
+    /// relocation for which a run was left out.
+    Committing(Sequence, SortedHeader),
+    Complete(SortedHeader),
+    /// The row of a damaged payload is being read, so that its entry can be reported.
+    Identifying(Mismatch),
+    Declined,
+    Failed(Option<EntryHead>),
+}
+
+/// The sorting of one segment, which the sorter has pinned.
+#[derive(Debug)]
+pub struct Job {
+    pub segment: u32,
+    pub reason: Reason,
+    /// The sorted file, once its creation has begun.
+    pub target: Option<FileId>,
+    /// The memory that the job borrows from the cache.
+    pub memory_bytes: u64,
+    /// The source's footer, and its next page in the current pass.
+    footer: Footer,
+    page: u32,
+    phase: Phase,
+    /// The operations that precede the phase's next step.
+    queued: VecDeque<Operation>,
+    /// The failures of the current read.
+    attempts: u32,
+}
+
+impl Job {
+    pub fn new(segment: &Segment, reason: Reason, writer: &Writer) -> Option<Self> {
+        let footer = segment.good_footer().filter(|footer| footer.runs > 0)?;
+        let census = Census::new(segment.used, footer.runs, &writer.settings);
+        Some(Self {
+            segment: segment.number,
+            reason,
+            target: None,
+            memory_bytes: 0,
+            footer,
+            page: 0,
+            phase: Phase::Counting(census, RunTotals::default()),
+            queued: VecDeque::new(),
+            attempts: 0,
+        })
+    }
+
+    /// Returns whether the job still has payloads to copy.
+    pub fn is_copying(&self) -> bool {
+        !matches!(self.phase, Phase::Committing(..) | Phase::Complete(_))
+    }
+
+    /// Advances the job, after its last operation has completed.
+    pub fn next(&mut self, writer: &mut Writer) -> Next {
+        if let Some(Operation::Create(file, _)) = self.queued.front() {
+            if !writer.allow_sorted_files() {
+                return Next::Wait;
+            }
+            self.target = Some(*file);
+        }
+        if let Phase::Complete(header) = self.phase
+            && is_planted("original released early")
+        {
+            return Next::Switch(header);
+        }
+        if let Some(operation) = self.queued.pop_front() {
+            return Next::Perform(operation);
+        }
+        let source = &writer.catalog.segments[&self.segment];
+        match &mut self.phase {
+            Phase::Counting(..) | Phase::Placing(..) | Phase::Identifying(_) => {
+                let range = source.range_of_pages(self.next_pages(), self.attempts);
+                Next::Perform(Operation::Read(source.file, range))
+            }
+            Phase::Copying(payloads, header) => match payloads.next_range() {
+                Some(range) => self.read_payloads(range, writer),
+                None => {
+                    let header = *header;
+                    self.phase = Phase::Committing(writer.newest_staged(), header);
+                    self.memory_bytes = 0;
+                    Next::Perform(Operation::Flush(header.file))
+                }
+            },
+            Phase::Committing(group, _) if writer.flushed() < *group => Next::Wait,
+            Phase::Committing(_, header) => {
+                let write = |at| Operation::Write(header.file, at, header.encode(&writer.pool));
+                self.queued.extend(header.positions().map(write));
+                self.queued.push_back(Operation::Flush(header.file));
+                self.phase = Phase::Complete(*header);
+                Next::Turn
+            }
+            Phase::Complete(header) => Next::Switch(*header),
+            Phase::Declined => Next::Decline,
+            Phase::Failed(entry) => Next::Fail(*entry),
+        }
+    }
+
+    /// Processes the read that started at `at`. `bytes` is `None` if it failed or was short.
+    pub fn on_read(&mut self, at: u32, bytes: Option<&[u8]>, writer: &mut Writer) {
+        let is_valid = match (&self.phase, bytes) {
+            (_, None) => false,
+            (Phase::Copying(..), Some(bytes)) => {
+                self.copy(at, bytes, writer);
+                true
+            }
+            (_, Some(bytes)) => self.add_pages(bytes, writer),
+        };
+        self.attempts = if is_valid { 0 } else { self.attempts + 1 };
+        if self.attempts >= READ_TRIES {
+            self.phase = Phase::Failed(None);
+        }
+    }
+
+    /// Returns the next pages of the source's footer: either of runs or of rows.
+    fn next_pages(&self) -> Range<u32> {
+        let end = if self.page < self.footer.run_pages() {
+            self.footer.run_pages()
+        } else {
+            self.footer.pages()
+        };
+        self.page..end.min(self.page + PAGES_PER_STEP)
+    }
+
+    /// Passes the records of `next_pages` to the current phase. Returns false if one is invalid.
+    fn add_pages(&mut self, bytes: &[u8], writer: &mut Writer) -> bool {
+        let Some(records) = self.parse(bytes, writer) else {
+            return false;
+        };
+        self.page = self.next_pages().end;
+        for record in records {
+            self.add_record(record, writer);
+        }
+        let phase = std::mem::replace(&mut self.phase, Phase::Declined);
+        self.phase = self.after_pages(phase, writer);
+        true
+    }
+
+    fn parse(&self, bytes: &[u8], writer: &Writer) -> Option<Vec<Record>> {
+        let (segment, incarnation) = (self.segment, writer.settings.incarnation);
+        let mut records = Vec::new();
+        for (page, bytes) in self.next_pages().zip(bytes.chunks_exact(UNIT)) {
+            let is_intact = is_valid_page(bytes, incarnation, PageId { segment, page });
+            if !is_intact || !belongs_to(bytes, self.footer) {
+                return None;
+            }
+            records.extend(self.footer.records(page, bytes)?);
+        }
+        let used = writer.catalog.segments[&segment].used;
+        let is_inside = |record: &Record| match record {
+            Record::Run(run) => run.row_start.saturating_add(run.rows) <= self.footer.rows,
+            Record::Row(_, record) => record.at.saturating_add(record.row.length) <= used,
+        };
+        records.iter().all(is_inside).then_some(records)
+    }
+
+    fn add_record(&mut self, record: Record, writer: &Writer) {
+        let catalog = &writer.catalog;
+        match (&mut self.phase, record) {
+            (Phase::Counting(census, totals), Record::Run(run)) => {
+                let is_live = totals.add(&run, self.segment, catalog);
+                if is_live {
+                    census.add_live_run(&run);
+                }
+            }
+            (Phase::Counting(census, _), Record::Row(number, row)) => census.add_row(number, &row),
+            (Phase::Placing(layout, _), Record::Run(run)) => layout.add_run(run),
+            (Phase::Placing(layout, _), Record::Row(number, record)) => {
+                let row = &record.row;
+                let is_served = catalog.holds(row.stream, row.first..row.end(), self.segment);
+                layout.add_row(number, record, is_served);
+            }
+            (Phase::Identifying(damaged), Record::Row(number, record)) if number == damaged.row => {
+                self.phase = Phase::Failed(Some(record.row.head()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the phase that follows the pages which `phase` has just been given.
+    fn after_pages(&mut self, phase: Phase, writer: &mut Writer) -> Phase {
+        let is_last = self.page == self.footer.pages();
+        match phase {
+            Phase::Counting(census, totals) if self.page == self.footer.run_pages() => {
+                let source = &writer.catalog.segments[&self.segment];
+                let Some(reason) = totals.reason(source, writer.settings.segment_bytes) else {
+                    return Phase::Declined;
+                };
+                self.reason = reason;
+                Phase::Counting(census, totals)
+            }
+            Phase::Counting(census, _) if is_last => self.create_file(census, writer),
+            Phase::Placing(mut layout, header) => {
+                if let Some((page, bytes)) = layout.take_pages(&header, &writer.pool) {
+                    let positions = header.footers().map(|it| Position(it.page_at(page).into()));
+                    let write = |at| Operation::Write(header.file, at, bytes.clone());
+                    self.queued.extend(positions.map(write));
+                }
+                if is_last {
+                    return Phase::Copying(layout.into_payloads(&writer.settings), header);
+                }
+                Phase::Placing(layout, header)
+            }
+            unchanged => unchanged,
+        }
+    }
+
+    fn create_file(&mut self, census: Census, writer: &mut Writer) -> Phase {
+        let source = &writer.catalog.segments[&self.segment];
+        let mut length = SortedHeader::length_for(census.footer, census.payload_bytes.into());
+        if length == writer.settings.segment_bytes.0 {
+            length += UNIT as u64;
+        }
+        // The runs do not show the checkpoints, which may be most of a sorted file.
+        if source.sorted.is_some() && 2 * length > u64::from(source.used) {
+            return Phase::Declined;
+        }
+        let next = writer.catalog.segments.range(self.segment + 1..).next();
+        let (_, next) = next.expect("the open segment follows a sealed one");
+        let header = SortedHeader {
+            incarnation: writer.settings.incarnation,
+            segment: self.segment,
+            first: source.first,
+            last: Sequence(next.first.0 - 1).max(source.first),
+            generation: source.sorted.map_or(1, |it| it.generation + 1),
+            file: writer.files.new_file(),
+            origin: source.sorted.map_or(source.file, |it| it.origin),
+            length: length as u32,
+            footer: census.footer,
+        };
+        let decoded = SortedHeader::read(&header.encode(&writer.pool));
+        assert_eq!(decoded, Some(header), "recovery must accept the header");
+        let create = Operation::Create(header.file, ByteCount(length));
+        self.queued.push_back(create);
+        self.page = 0;
+        self.memory_bytes = census.memory_bytes(&writer.settings);
+        Phase::Placing(Layout::new(census, &writer.settings), header)
+    }
+
+    /// Copies the payloads in a range of the source from the tail cache, or else reads that range.
+    fn read_payloads(&mut self, range: Range<u32>, writer: &Writer) -> Next {
+        let source = &writer.catalog.segments[&self.segment];
+        let start = SegmentPosition {
+            segment: self.segment,
+            at: range.start,
+        };
+        if source.sorted.is_some() || !writer.cache.has_all_from(start) {
+            return Next::Perform(Operation::Read(source.file, range));
+        }
+        let mut block = writer.pool.take(ByteCount(range.len() as u64));
+        writer.cache.copy_to(start, block.spare());
+        self.copy(range.start, block.spare(), writer);
+        Next::Turn
+    }
+
+    fn copy(&mut self, at: u32, source: &[u8], writer: &Writer) {
+        let Phase::Copying(payloads, header) = &mut self.phase else {
+            return;
+        };
+        if let Err(mismatch) = payloads.copy(at, source, &writer.pool) {
+            self.page = self.footer.row(mismatch.row).0;
+            self.phase = Phase::Identifying(mismatch);
+            return;
+        }
+        let write = |(at, bytes)| Operation::Write(header.file, at, bytes);
+        let writes = payloads.take_writes();
+        self.queued.extend(writes.into_iter().map(write));
+    }
+}

@@ -1,0 +1,350 @@
+//! The sorter: runs one job at a time, with one disk operation in flight.
+//!
+//! Producers never wait for it. On a saturated device or a nearly full disk, segments stay
+//! unsorted, and the cleaner frees space as it does without sorting.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::cleaning::cleaner::UNWRITTEN_BYTES_MAX;
+use crate::entry::{EntryHead, Index};
+use crate::format::group::SegmentPosition;
+use crate::format::pages::RunId;
+use crate::format::sorted::SortedHeader;
+use crate::index::catalog::{pin, unpin};
+use crate::read::plan::Query;
+use crate::read::reads::Reads;
+use crate::requests::{RECHECK, ReadRequest, SortSettings};
+use crate::scheduler::Read;
+use crate::tickets::Tickets;
+use crate::write::checkpoint::Round;
+use crate::write::writer::Writer;
+use thalweg_base::{ByteCount, Position, Span, Ticks};
+use thalweg_runtime::{DiskDone, DiskOp, DiskOutput, Ticket};
+
+use super::job::{Job, Next, Operation};
+use super::policy::{Reason, RunTotals, observe, possible_reason};
+
+/// The pause of all sorting after a failed write.
+const WRITE_FAILURE_WAIT: Span = Span::seconds(60);
+
+/// The time until a segment that could not be read is tried again, unless it is repaired before.
+const READ_FAILURE_WAIT: Span = Span::seconds(3_600);
+
+/// What the operation in flight must deliver.
+#[derive(Debug)]
+enum Expected {
+    Bytes(Range<u32>),
+    Written(ByteCount),
+    Success,
+}
+
+/// Sorting statistics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SortCounts {
+    /// The segments that are in sorted files.
+    pub segments: u64,
+    /// The live bytes of the segments that wait to be examined or sorted.
+    pub due_bytes: u64,
+    /// The bytes written to sorted files since the journal was opened.
+    pub written_bytes: u64,
+    pub failures: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Sorter {
+    /// The segments to examine, from the last. New ones go first: they may still be in the tail
+    /// cache, and will be kept longest.
+    due: BTreeSet<(Reason, u32)>,
+    job: Option<Job>,
+    in_flight: Option<(Ticket, Expected)>,
+    paused_until: Ticks,
+    /// Whether `step` has work that waits for nothing.
+    pub wants_turn: bool,
+    pub counts: SortCounts,
+}
+
+impl Sorter {
+    /// Selects the segments to sort, except for the `exempt` ones, which compaction will rewrite.
+    pub fn survey(&mut self, settings: SortSettings, exempt: &BTreeSet<u32>, writer: &mut Writer) {
+        let (now, segment_bytes) = (writer.now, writer.settings.segment_bytes);
+        writer.may_sort = settings.is_enabled && now >= self.paused_until;
+        let (open, replay_from) = (writer.open_segment(), writer.replay_from());
+        let mut is_idle = false;
+        let mut has_replayed = false;
+        self.due.clear();
+        self.counts.segments = 0;
+        self.counts.due_bytes = 0;
+        for (number, segment) in &mut writer.catalog.segments {
+            self.counts.segments += u64::from(segment.sorted.is_some());
+            let is_steady = observe(segment, segment_bytes, now) >= settings.delay;
+            is_idle = is_steady && *number == open;
+            let Some(reason) = possible_reason(segment, segment_bytes) else {
+                continue;
+            };
+            self.counts.due_bytes += segment.live_bytes;
+            if *number >= replay_from {
+                has_replayed |= *number != open;
+            } else if is_steady && !exempt.contains(number) {
+                self.due.insert((reason, *number));
+            }
+        }
+        // Without new segments, no checkpoint would end the replay of the last ones.
+        if writer.checkpoints.is_table_outdated || writer.is_sorting() && is_idle && has_replayed {
+            writer.checkpoints.schedule();
+        }
+        if writer.is_sorting() && is_idle {
+            seal_if_scattered(writer);
+        }
+    }
+
+    /// Returns whether `step` must be called in every turn.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.job.is_some() || !self.due.is_empty() || self.wants_turn
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Returns the memory that the sorter borrows from the cache.
+    #[inline]
+    pub fn memory_bytes(&self) -> u64 {
+        self.job.as_ref().map_or(0, |job| job.memory_bytes)
+    }
+
+    /// Starts, advances or ends a job.
+    pub fn step(
+        &mut self,
+        writer: &mut Writer,
+        reads: &mut Reads,
+        tickets: &mut Tickets,
+        disk: &mut Vec<DiskOp>,
+    ) {
+        self.wants_turn = false;
+        if self.in_flight.is_some() {
+            return;
+        }
+        // While checkpoints are held, the caller may yet refuse what recovery has found.
+        let is_held = writer.checkpoints.round == Round::Held;
+        if !writer.is_sorting() || !writer.is_running() || writer.is_closing() || is_held {
+            self.due.clear();
+            return self.end_job(writer, reads);
+        }
+        let Some(job) = &mut self.job else {
+            return self.start_job(writer);
+        };
+        if writer.catalog.segments[&job.segment].parts == 0 {
+            return self.end_job(writer, reads);
+        }
+        let is_waste_due = self.due.last().is_some_and(|it| it.0 == Reason::Waste);
+        let may_yield = job.reason == Reason::Scatter && !is_waste_due && job.is_copying();
+        if may_yield && writer.unwritten_bytes() > UNWRITTEN_BYTES_MAX.0 {
+            return;
+        }
+        let number = job.segment;
+        match job.next(writer) {
+            Next::Perform(operation) => self.submit(operation, tickets.allocate(), writer, disk),
+            Next::Turn => self.wants_turn = true,
+            Next::Wait => {}
+            Next::Switch(header) => self.switch(header, writer, reads),
+            Next::Decline => {
+                let segment = writer.catalog.segment_mut(number);
+                segment.sort.declined = Some(segment.live_bytes);
+                self.counts.due_bytes = self.counts.due_bytes.saturating_sub(segment.live_bytes);
+                self.end_job(writer, reads);
+            }
+            Next::Fail(entry) => {
+                self.counts.failures += 1;
+                report_unreadable(number, entry, writer, reads);
+                self.end_job(writer, reads);
+            }
+        }
+    }
+
+    /// Handles the completion of the sorter's operation. Returns `done` if it is another's.
+    #[inline]
+    pub fn completed(&mut self, writer: &mut Writer, done: DiskDone) -> Option<DiskDone> {
+        let ended = self.in_flight.take_if(|(ticket, _)| *ticket == done.ticket);
+        let (Some((_, expected)), Some(job)) = (ended, &mut self.job) else {
+            return Some(done);
+        };
+        match (expected, done.result) {
+            (Expected::Bytes(range), Ok(DiskOutput::Read(block))) => {
+                let bytes = block.filled_bytes().get(..range.len());
+                job.on_read(range.start, bytes, writer);
+            }
+            (Expected::Bytes(range), _) => job.on_read(range.start, None, writer),
+            (Expected::Written(length), Ok(DiskOutput::Written(count))) if count == length => {
+                self.counts.written_bytes += count.0;
+            }
+            (Expected::Success, Ok(_)) => {}
+            (Expected::Written(_) | Expected::Success, result) => {
+                thalweg_base::warn!(?result, "a sorted file cannot be written; sorting pauses");
+                if result.is_err_and(|error| error.is_existing_file()) {
+                    // Another program has put that file there, so it must not be deleted.
+                    job.target = None;
+                }
+                self.counts.failures += 1;
+                self.paused_until = writer.now + WRITE_FAILURE_WAIT;
+                writer.may_sort = false;
+                self.abandon(writer);
+            }
+        }
+        None
+    }
+
+    fn start_job(&mut self, writer: &mut Writer) {
+        let Some((_, number)) = self.due.pop_last() else {
+            return;
+        };
+        self.wants_turn = true;
+        self.job = writer.catalog.segments.get(&number).and_then(|segment| {
+            let reason = possible_reason(segment, writer.settings.segment_bytes)?;
+            Job::new(segment, reason, writer)
+        });
+        if self.job.is_some() {
+            pin(&mut writer.catalog, number);
+            // The last job has changed the free space.
+            writer.files.survey();
+        }
+    }
+
+    fn submit(
+        &mut self,
+        operation: Operation,
+        ticket: Ticket,
+        writer: &mut Writer,
+        disk: &mut Vec<DiskOp>,
+    ) {
+        let scheduler = &mut writer.scheduler;
+        let expected = match operation {
+            Operation::Read(file, range) => {
+                let (at, length) = (Position(range.start.into()), ByteCount(range.len() as u64));
+                scheduler.enqueue(Read::new(ticket, file, at, length));
+                Expected::Bytes(range)
+            }
+            Operation::Create(file, length) => {
+                disk.push(DiskOp::Prepare {
+                    ticket,
+                    file,
+                    length,
+                });
+                Expected::Success
+            }
+            Operation::Write(file, at, data) => {
+                let length = ByteCount(data.len() as u64);
+                scheduler.enqueue_write(DiskOp::Write {
+                    ticket,
+                    file,
+                    at,
+                    data,
+                    durable: false,
+                });
+                Expected::Written(length)
+            }
+            Operation::Flush(file) => {
+                disk.push(DiskOp::Flush { ticket, file });
+                Expected::Success
+            }
+        };
+        self.in_flight = Some((ticket, expected));
+    }
+
+    /// Puts a sorted file into service once the reads of the old file have ended. New reads of the
+    /// segment wait meanwhile, so no read ever has a position in a file that was replaced.
+    fn switch(&mut self, header: SortedHeader, writer: &mut Writer, reads: &mut Reads) {
+        let number = header.segment;
+        let segment = writer.catalog.segment_mut(number);
+        // One pin is the job's own.
+        if segment.readers > 1 {
+            segment.sort.is_switching = true;
+            return;
+        }
+        self.counts.segments += u64::from(segment.sorted.is_none());
+        self.counts.due_bytes = self.counts.due_bytes.saturating_sub(segment.live_bytes);
+        let (old_file, was_sorted) = (segment.file, segment.sorted.is_some());
+        let is_cached = writer.cache.has_all_from(SegmentPosition {
+            segment: number,
+            at: 0,
+        });
+        writer.catalog.switch_to_sorted(header, is_cached);
+        reads.forget_segment(number);
+        writer.release_file(old_file, was_sorted);
+        writer.checkpoints.is_table_outdated = true;
+        if let Some(job) = &mut self.job {
+            job.target = None;
+        }
+        self.end_job(writer, reads);
+    }
+
+    /// Ends the job, if there is one, and resumes the reads that have waited for it.
+    fn end_job(&mut self, writer: &mut Writer, reads: &mut Reads) {
+        self.wants_turn = self.job.is_some();
+        self.abandon(writer);
+        reads.resume_after_switch(&mut writer.read_view());
+    }
+
+    /// Drops the job, and deletes its file unless that is in service.
+    fn abandon(&mut self, writer: &mut Writer) {
+        let Some(job) = self.job.take() else {
+            return;
+        };
+        writer.catalog.segment_mut(job.segment).sort.is_switching = false;
+        unpin(&mut writer.catalog, job.segment);
+        if let Some(file) = job.target {
+            writer.release_file(file, true);
+        }
+    }
+}
+
+/// Seals the open segment of an idle journal if it is scattered, so that it can be sorted too.
+fn seal_if_scattered(writer: &mut Writer) {
+    let (open, segment_bytes) = (writer.open_segment(), writer.settings.segment_bytes);
+    let segment = &writer.catalog.segments[&open];
+    if possible_reason(segment, segment_bytes).is_none() {
+        return;
+    }
+    let mut totals = RunTotals::default();
+    for run in segment.index.iter().flat_map(|index| index.runs.iter()) {
+        totals.add(&run.record(0, RunId::default()), open, &writer.catalog);
+    }
+    if totals.is_worth_sealing(segment_bytes) {
+        writer.end_segment();
+    } else {
+        let segment = writer.catalog.segment_mut(open);
+        segment.sort.declined = Some(segment.live_bytes);
+    }
+}
+
+/// Leaves a damaged segment to the cleaner. A damaged entry is read again in the usual way, which
+/// retries, and reports it for repair.
+fn report_unreadable(
+    number: u32,
+    entry: Option<EntryHead>,
+    writer: &mut Writer,
+    reads: &mut Reads,
+) {
+    let segment = writer.catalog.segment_mut(number);
+    segment.sort.retry_at = Some(writer.now + READ_FAILURE_WAIT);
+    thalweg_base::error!(
+        segment = number,
+        file = segment.file.name(),
+        "a segment cannot be read for sorting; it is kept as it is"
+    );
+    if let Some(entry) = entry {
+        let request = ReadRequest {
+            token: RECHECK,
+            stream: entry.stream,
+            // The entry's first indexes may be trimmed.
+            from: Index(entry.end().0 - 1),
+            until: entry.end(),
+            bytes_max: ByteCount(0),
+            first_whole: true,
+            entries_max: 1,
+        };
+        reads.unwritten_from = writer.unwritten_from();
+        reads.start(&mut writer.read_view(), Query::Read(request));
+    }
+}
