@@ -207,7 +207,7 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const THALWEG_KEYS: [&str; 21] = [
+const THALWEG_KEYS: [&str; 23] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -217,6 +217,8 @@ const THALWEG_KEYS: [&str; 21] = [
     "driver",
     "idle.poll.us",
     "index.cache.bytes",
+    "journal.sort.delay.ms",
+    "journal.sort.enable",
     "listener.ids.max",
     "listener.layout",
     "log.scrub.interval.ms",

@@ -153,6 +153,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("index.cache.bytes", Long, "134217728")
         .at_least(1 << 20)
         .doc("Memory of each shard for the indexes of sealed segments."),
+    key("journal.sort.delay.ms", Long, "10000")
+        .bounds(Between(0, 315_360_000_000))
+        .dynamic()
+        .doc("How long a segment's live bytes must stay the same before it is sorted."),
+    optional("journal.sort.enable", Boolean).dynamic().doc(
+        "Sort sealed segments by partition, for cheap replays. Not set: on, unless the data \
+         directory was created without support for it.",
+    ),
     key("leader.replication.throttled.rate", Long, LONG_MAX)
         .at_least(0)
         .dynamic()

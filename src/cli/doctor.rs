@@ -13,7 +13,7 @@ use thalweg_runtime::probe;
 use thalweg_server::doctor::config::{Addresses, ConfigFile};
 use thalweg_server::doctor::finding::{Finding, State};
 use thalweg_server::doctor::peers::{self, PeerOverrides};
-use thalweg_server::doctor::{address, certificates, machine, pacing, storage};
+use thalweg_server::doctor::{address, certificates, machine, pacing, sorting, storage};
 use thalweg_server::{data_dir, settings};
 
 use super::arguments::Output;
@@ -101,7 +101,10 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
         findings.extend(storage::check_all(directory));
     }
     findings.extend(storage::check_shards(&options.data_dir));
-    findings.extend(options.metrics.as_deref().map(pacing::check).transpose()?);
+    findings.extend(sorting::check_stopped(&options.data_dir, &file.broker));
+    if let Some(address) = &options.metrics {
+        findings.extend(pacing::check(address)?);
+    }
     let (listeners, ports) = (listeners(options, &file)?, ports(options, &file));
     for (listen, advertise) in &listeners {
         let advertise = advertise.as_deref();

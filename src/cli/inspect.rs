@@ -42,8 +42,12 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
 }
 
 fn segment_row(shard: &ShardJournal, segment: &SegmentFacts) -> Vec<String> {
+    let is_due = shard.sort_due.contains(&segment.number);
     let state = match (segment.open, segment.indexed) {
         (true, _) => "open",
+        (false, true) if segment.sorted && is_due => "sorted, due again",
+        (false, true) if segment.sorted => "sorted",
+        (false, true) if is_due => "sealed, due for sorting",
         (false, true) => "sealed",
         (false, false) => "sealed, without index",
     };
@@ -189,6 +193,8 @@ fn segment_json(shard: &ShardJournal, segment: &SegmentFacts, names: &StreamName
         "live": segment.live.0,
         "indexed": segment.indexed,
         "open": segment.open,
+        "sorted": segment.sorted,
+        "sort_due": shard.sort_due.contains(&segment.number),
         "verified": check,
     })
 }

@@ -14,6 +14,7 @@ use crate::partitions::ReplicaManager;
 use crate::partitions::high_watermarks::read_committed;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_access::SecureRandom;
+use thalweg_admin::InForce;
 use thalweg_base::limits::PRODUCERS_PER_SHARD;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Now, ShardId};
@@ -74,6 +75,19 @@ pub fn run(
     run_with(driver, zero_copy, config, open)
 }
 
+fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfig) {
+    journal.cache_unread_entries();
+    journal.enable_write_buffer();
+    journal.share_device(config.shards_beside(boot.shard));
+    // Otherwise the cleaner would take the sorter's segments until the first tick.
+    let sorting = crate::config::sort_settings(InForce::fixed(&config.broker));
+    journal.sort(sorting, boot.now);
+    if config.cluster.is_some() {
+        // Replication treats a replica that does not flush as stalled.
+        journal.flush_every_group();
+    }
+}
+
 impl Shard {
     /// Opens the shard in its directory, and recovers from a crash if there was one. All I/O goes
     /// through `boot`.
@@ -83,12 +97,7 @@ impl Shard {
         }
         let mut partitions = new_partitions(&config, boot.now);
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
-        journal.cache_unread_entries();
-        journal.enable_write_buffer();
-        if config.cluster.is_some() {
-            // Replication treats a replica that does not flush as stalled.
-            journal.flush_every_group();
-        }
+        configure_journal(&mut journal, &boot, &config);
         partitions.note_damage(&journal);
         // Without this checkpoint, the high watermarks are unknown until log reconciliation.
         let saved = read_committed(&mut journal, boot.directory).unwrap_or_default();

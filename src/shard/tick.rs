@@ -52,6 +52,9 @@ impl Shard {
         self.report_set_aside();
         self.copy_registered_pauses();
         self.store_history_position();
+        let broker = self.metadata.broker_config(&self.config);
+        let sorting = crate::config::sort_settings(broker);
+        self.replicas.journal.sort(sorting, self.turn.now);
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(cluster) = &mut self.cluster {
             cluster.replicator.set_scrub_rate(rate);

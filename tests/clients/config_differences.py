@@ -55,6 +55,8 @@ OURS_ONLY = {
         "leader.replication.throttled.rate": UNTOLD,
         "listener.ids.max": OWN,
         "listener.layout": OWN,
+        "journal.sort.delay.ms": OWN,
+        "journal.sort.enable": OWN,
         "log.scrub.interval.ms": OWN,
         "log.scrub.max.bytes.per.second": OWN,
         "metrics": OWN,

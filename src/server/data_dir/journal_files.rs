@@ -1,6 +1,7 @@
 //! Refuses a start on journal files whose records recovery would miss, and later overwrite.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -40,13 +41,12 @@ pub fn check(dir: &DataDir) -> Result<Option<String>, Failure> {
         if is_running {
             continue;
         }
-        if let Some(file) = incomplete_segment(dir, shard, files) {
+        if let Some((file, length)) = incomplete_segment(dir, shard, files) {
             return Err(Failure::data_dir(format!(
                 "{0} is incomplete: if its copy was interrupted, copy it again. If the rest is \
                  lost, or a file of this name was moved away while the broker ran, extend it with \
-                 'truncate -s {1} {0}'",
-                file.display(),
-                dir.manifest.segment_bytes
+                 'truncate -s {length} {0}'",
+                file.display()
             )));
         }
     }
@@ -74,20 +74,38 @@ fn check_name(file: &Path) -> Result<(), Failure> {
     )))
 }
 
-/// Returns one of `files` that holds a segment, but is shorter than one.
+/// Returns one of `files` that holds a segment, but is too short, and the length that it needs.
 fn incomplete_segment(
     dir: &DataDir,
     shard: &ShardPlace,
     mut files: Vec<PathBuf>,
-) -> Option<PathBuf> {
-    let is_short = |it: fs::Metadata| (1..dir.manifest.segment_bytes).contains(&it.len());
-    files.retain(|file| !file.ends_with(FileId(0).name()) && file.metadata().is_ok_and(is_short));
+) -> Option<(PathBuf, u64)> {
+    let needed = |file: &Path| sorted_length(file).unwrap_or(dir.manifest.segment_bytes);
+    let is_short = |file: &Path| {
+        let length = file.metadata().map_or(0, |it| it.len());
+        length != dir.manifest.segment_bytes && (1..needed(file)).contains(&length)
+    };
+    files.retain(|file| !file.ends_with(FileId(0).name()) && is_short(file));
     if files.is_empty() {
         return None;
     }
     // A crash can leave a spare file short, and recovery may write its seal to that.
     let mut segments = open_journal(dir, shard, &mut Nothing).ok()?.0.segments();
     segments.retain(|segment| segment.used > ALIGN_BYTES);
-    let has_segment = |file: &PathBuf| segments.iter().any(|it| file.ends_with(it.file.name()));
-    files.into_iter().find(has_segment)
+    files.into_iter().find_map(|file| {
+        let segment = segments.iter().find(|it| file.ends_with(it.file.name()))?;
+        let length = if segment.sorted {
+            segment.used.0
+        } else {
+            dir.manifest.segment_bytes
+        };
+        (file.metadata().ok()?.len() < length).then_some((file, length))
+    })
+}
+
+/// Returns the length in the first header of a sorted file.
+fn sorted_length(file: &Path) -> Option<u64> {
+    let mut front = [0; ALIGN_BYTES.as_usize()];
+    fs::File::open(file).ok()?.read_exact(&mut front).ok()?;
+    thalweg_journal::sorted_length_in(&front)
 }

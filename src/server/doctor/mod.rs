@@ -2,7 +2,8 @@
 //!
 //! Knows: what makes a broker fail or slow, and the commands that fix it.
 //! Must not know: how findings are shown.
-//! May use: `sockets`, `config_file`, `data_dir`, `machine`, `peers`, `settings`, `security`.
+//! May use: `sockets`, `config_file`, `data_dir`, `machine`, `peers`, `settings`, `security`,
+//! `offline`.
 //!
 //! `machine` and `storage` evaluate the results of `runtime::probe`; `address`, `pacing`, `peers`
 //! and `clocks` open connections.
@@ -17,4 +18,5 @@ pub mod machine;
 pub mod pacing;
 mod peer_lists;
 pub mod peers;
+pub mod sorting;
 pub mod storage;

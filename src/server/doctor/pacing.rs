@@ -11,20 +11,25 @@ use crate::security::http::agent;
 
 const LIMIT: &str = "thalweg_journal_flush_rate_limit";
 const STALLS: &str = "thalweg_journal_write_stalls_total";
+/// With more shards on a throttled disk, each has to wait long between its flushes.
+const PACED_SHARDS_MAX: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
-/// Checks whether the broker with metrics at `address` is pacing its flushes.
+/// Checks whether the broker with metrics at `address` is pacing its flushes, and is sorting.
 ///
 /// # Errors
 /// `address` is not of the form HOST:PORT.
-pub fn check(address: &str) -> Result<Finding, Failure> {
+pub fn check(address: &str) -> Result<Vec<Finding>, Failure> {
     let evaluated = scrape(&HostPort::parse(address, "--metrics")?).and_then(|metrics| {
-        evaluate(&metrics).ok_or_else(|| io::Error::other(format!("it does not report {LIMIT}")))
+        let missing = || io::Error::other(format!("it does not report {LIMIT}"));
+        let mut findings = vec![evaluate(&metrics).ok_or_else(missing)?];
+        findings.extend(super::sorting::check_running(&metrics));
+        Ok(findings)
     });
     Ok(evaluated.unwrap_or_else(|error| {
         let fix = format!("thalweg serve --metrics {address}");
-        finding(format!("unknown, from {address}: {error}")).advice([fix])
+        vec![finding(format!("unknown, from {address}: {error}")).advice([fix])]
     }))
 }
 
@@ -40,17 +45,24 @@ fn scrape(at: &HostPort) -> io::Result<String> {
     io::read_to_string(response.into_body().into_reader().take(RESPONSE_BYTES_MAX))
 }
 
+/// Returns each shard's value of a metric.
+pub(super) fn per_shard(metrics: &str, name: &str) -> Vec<u64> {
+    let lines = metrics.lines().filter(|line| line.starts_with(name));
+    lines
+        .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+        .collect()
+}
+
 /// Builds the finding from the scraped metrics. Returns `None` if the pacing metrics are absent.
 fn evaluate(metrics: &str) -> Option<Finding> {
-    let per_shard = |name: &str| -> Vec<u64> {
-        let lines = metrics.lines().filter(|line| line.starts_with(name));
-        lines
-            .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
-            .collect()
+    let sum = |name| {
+        per_shard(metrics, name)
+            .into_iter()
+            .reduce(u64::saturating_add)
     };
-    let sum = |name| per_shard(name).into_iter().reduce(u64::saturating_add);
     let (rate, stalls) = (sum(LIMIT)?, sum(STALLS)?);
-    let paced = per_shard(LIMIT).iter().filter(|limit| **limit > 0).count();
+    let limits = per_shard(metrics, LIMIT);
+    let paced = limits.iter().filter(|limit| **limit > 0).count();
     if paced == 0 {
         return Some(finding(format!("not paced; write stalls so far: {stalls}")));
     }
@@ -59,7 +71,9 @@ fn evaluate(metrics: &str) -> Option<Finding> {
          a higher rate; write stalls so far: {stalls}"
     );
     let fix = "thalweg serve --data-dir DIR    # on a disk with more operations per second";
-    Some(finding(found).advice([fix]))
+    let fewer = "thalweg serve --shards 4        # in a new directory: fewer shards flush less";
+    let fewer = (limits.len() > PACED_SHARDS_MAX).then_some(fewer);
+    Some(finding(found).advice([fix].into_iter().chain(fewer)))
 }
 
 #[cfg(test)]

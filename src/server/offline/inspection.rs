@@ -4,7 +4,7 @@
 //! reported but nothing is written. A directory in use by a broker is rejected, because concurrent
 //! writes would make the result inconsistent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_base::failure::Failure;
 use thalweg_base::{Position, ShardId};
@@ -35,6 +35,8 @@ pub struct ShardJournal {
     committed: Committed,
     /// The result of verifying each segment, by its number.
     pub checks: BTreeMap<u32, SegmentCheck>,
+    /// The sealed segments that are worth sorting.
+    pub sort_due: BTreeSet<u32>,
 }
 
 /// The display name of each stream: topic and partition.
@@ -115,8 +117,12 @@ fn open(
     // Corruption in this stream is reported together with all other corruption.
     let committed = read_committed(&mut journal, &mut shadow).unwrap_or_default();
     let mut checks = BTreeMap::new();
-    if verify {
-        for segment in journal.segments() {
+    let mut sort_due = BTreeSet::new();
+    for segment in journal.segments() {
+        if journal.is_sort_due(&mut shadow, &segment).map_err(broken)? {
+            sort_due.insert(segment.number);
+        }
+        if verify {
             let check = journal
                 .check_segment(&mut shadow, &segment)
                 .map_err(broken)?;
@@ -129,6 +135,7 @@ fn open(
         truncations: cuts,
         committed,
         checks,
+        sort_due,
     })
 }
 

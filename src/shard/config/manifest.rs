@@ -50,6 +50,10 @@ pub struct Manifest {
     /// Whether a start has added shards to the existing ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_added_shards: bool,
+    /// The default of `journal.sort.enable`. It is off in a directory of an earlier release, which
+    /// could not open it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sorts_segments: bool,
     /// The segment file size. Omitted from the file if it is the default.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
@@ -102,6 +106,7 @@ impl Manifest {
             created_with_peers: false,
             peer_address: None,
             has_added_shards: false,
+            sorts_segments: false,
             segment_bytes: usual_segment(),
             shards: Vec::new(),
         };

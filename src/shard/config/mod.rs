@@ -15,7 +15,7 @@ pub mod manifest;
 
 use std::sync::Arc;
 
-use thalweg_admin::{BrokerConfig, Loggers, Site};
+use thalweg_admin::{BrokerConfig, InForce, Loggers, Site};
 use thalweg_base::limits::{
     FETCH_BYTES_MAX, FETCH_SESSIONS_MAX, FRAME_BYTES_MAX, IDLE_WAIT, LISTENER_IDS_MAX,
     PARTITIONS_PER_TOPIC_MAX, REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
@@ -23,7 +23,7 @@ use thalweg_base::limits::{
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
-use thalweg_journal::Settings;
+use thalweg_journal::{Settings, SortSettings};
 use thalweg_log::PartitionsSettings;
 use thalweg_peers::ClusterConfig;
 use thalweg_runtime::Watched;
@@ -147,6 +147,15 @@ impl ShardConfig {
         self.broker.given("replica.selector.class") == Some(RACK_AWARE_SELECTOR)
     }
 
+    /// Returns the number of shards in the data directory of `shard`.
+    pub(super) fn shards_beside(&self, shard: ShardId) -> usize {
+        let directory = self.log_dirs.get(usize::from(shard.0));
+        self.log_dirs
+            .iter()
+            .filter(|it| Some(*it) == directory)
+            .count()
+    }
+
     /// Creates a standalone configuration with Kafka's defaults.
     pub fn new(
         node: NodeId,
@@ -165,6 +174,7 @@ impl ShardConfig {
             layout: Layout::Auto,
             ids_max: LISTENER_IDS_MAX,
             journal,
+
             partitions: PartitionsSettings::default(),
             defaults: Defaults::default(),
             connections: ConnectionLimits::default(),
@@ -260,6 +270,15 @@ fn number<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str) -> T {
 /// Returns a numeric config, or `None` if it is unset or does not fit `T`.
 fn optional<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str) -> Option<T> {
     T::try_from(broker.number(name)?).ok()
+}
+
+/// Builds the sorter's settings.
+pub(super) fn sort_settings(broker: InForce<'_>) -> SortSettings {
+    let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
+    SortSettings {
+        is_enabled: number("journal.sort.enable") == 1,
+        delay: Span::millis(number("journal.sort.delay.ms")),
+    }
 }
 
 /// Builds the transaction coordinator's settings.

@@ -11,6 +11,10 @@ use thalweg_log::{LogError, Offset};
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
 use super::{ReplicaManager, wait_token, watch_token};
 
+/// The batches that a partition may take from a sorted file, whatever its share of the fetch. A
+/// share of 16 small batches would cost a disk read for less than one block.
+const SORTED_BATCHES_MIN: usize = FETCH_BATCHES_MAX / 4;
+
 /// The state of a partition's read right after it was started.
 enum ReadState {
     Done(Result<FetchedPart, LogError>),
@@ -39,8 +43,7 @@ impl ReplicaManager {
         let mut found = 0;
         let watch = params.watch.map(|session| watch_token(requester, session));
         for (index, mut part) in params.parts.into_iter().enumerate() {
-            let share = (batches_left / parts_left).max(FETCH_BATCHES_MIN);
-            let batches_max = share.min(batches_left);
+            let batches_max = self.share_of(&part, batches_left, parts_left);
             parts_left -= 1;
             part.ask.bytes_max = part.ask.bytes_max.min(ByteCount(left));
             part.ask.first_whole = first;
@@ -75,6 +78,17 @@ impl ReplicaManager {
             return send_fetched(pending, turn);
         }
         self.reads.fetches.insert(id, pending);
+    }
+
+    /// Returns how many of a fetch's remaining batches the first of its remaining parts may take.
+    #[inline]
+    fn share_of(&self, part: &FetchPart, batches_left: usize, parts_left: usize) -> usize {
+        let mut share = (batches_left / parts_left).max(FETCH_BATCHES_MIN);
+        let from = part.ask.from.into();
+        if share < SORTED_BATCHES_MIN && self.journal.reads_sorted_file(part.stream, from) {
+            share = SORTED_BATCHES_MIN;
+        }
+        share.min(batches_left)
     }
 
     /// Cancels the wait of a delayed fetch.

@@ -1,0 +1,87 @@
+//! Reports how many segments are sorted by partition, and how much is due.
+
+use std::path::PathBuf;
+
+use thalweg_admin::BrokerConfig;
+use thalweg_base::ByteCount;
+
+use super::finding::Finding;
+use super::pacing::per_shard;
+use crate::data_dir;
+use crate::offline::inspection::Inspection;
+
+const ENABLE: &str = "thalweg config set --all-brokers journal.sort.enable=true    # 0.3.0 cannot \
+                      open the directory afterwards";
+
+/// Checks the directories of a stopped broker. Other checks report it if they cannot be read.
+pub fn check_stopped(paths: &[PathBuf], broker: &BrokerConfig) -> Option<Finding> {
+    let dir = data_dir::read_unlocked(paths).ok()??;
+    if data_dir::is_held(&dir.path) {
+        return None;
+    }
+    let mut sorted = 0;
+    let mut due = ByteCount(0);
+    for shard in Inspection::read(&dir, false).ok()?.shards {
+        for segment in shard.journal.segments() {
+            sorted += u64::from(segment.sorted);
+            if shard.sort_due.contains(&segment.number) {
+                due.0 += segment.live.0;
+            }
+        }
+    }
+    if dir.manifest.sorts_segments || sorted > 0 || broker.given("journal.sort.enable").is_some() {
+        return Some(finding(sorted, due, ""));
+    }
+    let state = "; off by default in this directory, so replays of small batches are slow";
+    Some(finding(sorted, due, state).advice([ENABLE]))
+}
+
+/// Checks the metrics of a running broker. Returns `None` if it is too old to have them.
+pub(super) fn check_running(metrics: &str) -> Option<Finding> {
+    let sum = |name| {
+        per_shard(metrics, name)
+            .into_iter()
+            .reduce(u64::saturating_add)
+    };
+    let sorted = sum("thalweg_journal_sorted_segments")?;
+    let due = ByteCount(sum("thalweg_journal_sort_due_bytes")?);
+    if per_shard(metrics, "thalweg_journal_sorting").contains(&0) {
+        let state = "; turned off, or paused by low disk space or a failed write";
+        return Some(finding(sorted, due, state).advice([ENABLE]));
+    }
+    Some(finding(sorted, due, ""))
+}
+
+fn finding(sorted: u64, due: ByteCount, state: &str) -> Finding {
+    let found = format!("sorted segments: {sorted}; due: {due}{state}");
+    Finding::ok("data directory", "sorting", found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::finding::State;
+
+    fn shard(number: u8, is_sorting: bool) -> String {
+        let values = [
+            ("sorted_segments", 3),
+            ("sort_due_bytes", 1 << 20),
+            ("sorting", u32::from(is_sorting)),
+        ];
+        let line =
+            |(name, value)| format!("thalweg_journal_{name}{{shard=\"{number}\"}} {value}\n");
+        values.map(line).concat()
+    }
+
+    #[test]
+    fn all_shards_are_added_up_and_one_that_does_not_sort_gets_advice() {
+        let sorting = check_running(&(shard(0, true) + &shard(1, true))).expect("a finding");
+        let paused = check_running(&(shard(0, true) + &shard(1, false))).expect("a finding");
+
+        assert_eq!(
+            sorting.found,
+            format!("sorted segments: 6; due: {}", ByteCount::mib(2))
+        );
+        assert_eq!(paused.state, State::Advice);
+    }
+}
