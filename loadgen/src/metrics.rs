@@ -40,6 +40,8 @@ struct Shard {
     flushes: f64,
     groups: f64,
     group_bytes: f64,
+    is_sorting: bool,
+    sort_due_bytes: f64,
 }
 
 /// A shard's longest turn in the measured phase, during which it served nothing else.
@@ -128,6 +130,12 @@ fn get(url: &str) -> Result<(StatusCode, String), ureq::Error> {
 }
 
 impl MetricsSample {
+    /// Returns the bytes that wait for the shards that sort their segments.
+    pub fn sort_due_bytes(&self) -> f64 {
+        let sorting = self.shards.values().filter(|shard| shard.is_sorting);
+        sorting.map(|shard| shard.sort_due_bytes).sum()
+    }
+
     /// Parses the Prometheus text format, skipping the series that the report does not use.
     fn parse(text: &str) -> Self {
         let mut shards: BTreeMap<u16, Shard> = BTreeMap::new();
@@ -149,6 +157,8 @@ impl MetricsSample {
                 "thalweg_journal_flushes_total" => shard.flushes = value,
                 "thalweg_journal_groups_total" => shard.groups = value,
                 "thalweg_journal_written_bytes_total" => shard.group_bytes = value,
+                "thalweg_journal_sorting" => shard.is_sorting = value > 0.0,
+                "thalweg_journal_sort_due_bytes" => shard.sort_due_bytes = value,
                 "thalweg_turn_seconds_bucket" => {
                     let bound = label(labels, "le").and_then(|le| le.parse().ok());
                     shard.turns.extend(bound.map(|bound: f64| (bound, value)));

@@ -17,7 +17,7 @@ use crate::brokers::Nodes;
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};
 use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
-use crate::replay::{ReplayReport, evict};
+use crate::replay::{ReplayReport, evict, wait_for_sorter};
 use crate::report::Report;
 use crate::settle::settle;
 use crate::timeline::TimelineRecorder;
@@ -195,6 +195,16 @@ impl Observer for RunObserver<'_> {
     }
 
     fn before_replay(&mut self) -> io::Result<()> {
+        if self.replays.is_empty()
+            && let Some(metrics) = self.local.metrics.clone()
+        {
+            self.stage("waiting for the sorter");
+            if let Err(error) = wait_for_sorter(&metrics) {
+                self.bar.suspend(|| {
+                    eprintln!("loadgen: the replay may read unsorted segments: {error}")
+                });
+            }
+        }
         self.stage("emptying the caches");
         if let Some((nodes, connector)) = &mut self.restarted {
             nodes.restart_cleanly(connector).map_err(io::Error::other)?;

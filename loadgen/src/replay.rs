@@ -4,15 +4,21 @@ use std::fmt::Write;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::{Deserialize, Serialize};
 use thalweg_load::Replay;
 
+use crate::metrics::MetricsUrl;
 use crate::report::{grouped, time};
 
 /// A read that takes fewer bytes than this from the disk for each that it returns was not cold.
 const COLD_BYTES_PER_BYTE_MIN: f64 = 0.8;
+
+/// A sorter that makes no progress for this long is not waited for.
+const SORTER_TIMEOUT: Duration = Duration::from_secs(60);
+const SORTER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One read from the log start to the log end.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -67,6 +73,26 @@ impl ReplayReport {
             1 => "one partition".to_owned(),
             count => format!("{count} partitions"),
         }
+    }
+}
+
+/// Waits until Thalweg has sorted the segments that are due, as it has when records are old.
+pub fn wait_for_sorter(metrics: &MetricsUrl) -> Result<(), String> {
+    let mut least = f64::INFINITY;
+    let mut progressed = Instant::now();
+    loop {
+        let due = metrics.read()?.sort_due_bytes();
+        if due == 0.0 {
+            return Ok(());
+        }
+        if due < least {
+            least = due;
+            progressed = Instant::now();
+        }
+        if progressed.elapsed() > SORTER_TIMEOUT {
+            return Err(format!("{:.0} MB are still due", due / 1e6));
+        }
+        std::thread::sleep(SORTER_POLL_INTERVAL);
     }
 }
 
