@@ -6,6 +6,7 @@ step weekend      rotating  60 shared faketime,kcat 'retention resumes after two
 step kcat         default   60 shared kcat,python 'kcat produces and consumes 100,000 records'
 step confluent    ci        60 shared python 'confluent-kafka: headers, timestamps, idempotence'
 step kept_data    ci        90 shared python,zstd 'data directories of earlier versions are read whole'
+step kept_sorted  rotating 280 shared python,zstd 'those directories are read whole after sorting is turned on'
 step groups       ci        90 shared python,java,go 'members of both group protocols join, leave and die'
 step java         ci        90 shared java 'the Java client: topics, produce, consume, groups'
 step apache       rotating 180 shared java "Apache Kafka's tools, on one node and on three"
@@ -40,15 +41,22 @@ on_both_cores() {
 step_confluent() { with_broker "$CACHE/venv/bin/python" tests/clients/confluent.py {}; }
 
 step_kept_data() {
-    local kept=tests/fixtures/release-32f8b9c
-    local secured='--override super.users=User:ANONYMOUS --override authorizer.class.name='
+    kept_unsorted && kept_single tests/fixtures/{format-3/single.tar.zst,release-dc72041/killed.json}
+}
+
+step_kept_sorted() { SORTS_KEPT=1 kept_unsorted; }
+
+kept_unsorted() {
+    local kept secured='--override super.users=User:ANONYMOUS --override authorizer.class.name='
     secured+=org.apache.kafka.metadata.authorizer.StandardAuthorizer
     kept_single tests/fixtures/format-1/{data.tar.zst,expected.json} &&
         kept_single tests/fixtures/format-2/single.{tar.zst,json} &&
-        kept_three tests/fixtures/format-2/three.{tar.zst,json} &&
-        kept_single $kept/killed.{tar.zst,json} &&
-        BROKER_OPTIONS=$secured kept_single $kept/access.{tar.zst,json} &&
-        kept_three $kept/three.{tar.zst,json}
+        kept_three tests/fixtures/format-2/three.{tar.zst,json} || return
+    for kept in tests/fixtures/release-*; do
+        kept_single "$kept"/killed.{tar.zst,json} &&
+            BROKER_OPTIONS=$secured kept_single "$kept"/access.{tar.zst,json} &&
+            kept_three "$kept"/three.{tar.zst,json} || return
+    done
 }
 
 kept_three() { # the archive, and what a client must find in it
@@ -58,7 +66,11 @@ kept_three() { # the archive, and what a client must find in it
             "$python" tests/clients/kept_data.py {} "$2"
 }
 
-unpack_kept() { rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH"; }
+unpack_kept() {
+    rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH" || return
+    [ -z "${SORTS_KEPT:-}" ] ||
+        "$CACHE/venv/bin/python" -B tests/nodes/kept_sorted.py "$TARGET/tests/thalweg" "$SCRATCH/data"
+}
 
 kept_single() { # the archive, and what a client must find in it
     unpack_kept "$1" || return 1

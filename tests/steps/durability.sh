@@ -8,6 +8,7 @@ step plain_kills  rotating  60 shared - 'kill -9 on plain files loses no acknowl
 step restart      rotating  60 alone  release 'after kill -9, many partitions are served again within 10 s'
 step rig_trial    rotating  30 alone  - 'the power rig keeps flushed writes and loses the others'
 step power_cuts   ci        60 alone  - 'power cuts lose no acknowledged record'
+step sort_crashes rotating 100 alone  - 'kills and power cuts while segments are sorted lose no record'
 step relaxed      rotating 120 alone  - 'relaxed topics: kills, power cuts and flushes, on both drivers'
 step frozen       ci        20 shared root 'a frozen file system blocks no core'
 step stalled_core rotating  45 shared python3 'a stalled core fails /livez, and SIGTERM still ends the process'
@@ -31,6 +32,13 @@ step_restart() {
 step_rig_trial() { power || return; "$TARGET/tests/rig" self-test "$SCRATCH/self-test"; }
 
 step_power_cuts() { power || return; rig thalweg power-cuts --count "$POWER_CUTS"; }
+
+step_sort_crashes() {
+    local BROKER_OPTIONS='--dev --override journal.sort.delay.ms=0'
+    rig thalweg-faults kills --count "$PLAIN_KILLS" --while-sorting --faults volatile-disk || return
+    power || return
+    rig thalweg power-cuts --count "$POWER_CUTS" --while-sorting
+}
 
 step_relaxed() {
     local driver BROKER_OPTIONS

@@ -35,7 +35,7 @@ step_python_lint() {
         tests/nodes/{differential_restarts,kept_guards,ordinary_week}.py \
         tests/nodes/{cross_check,own_workload,slow_broker}.py \
         tests/clients/{apicurio,decoding,random_schemas}.py \
-        tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py \
+        tests/nodes/{kept_sorted,memory_cap,memory_replay,memory_state,raw_client,small_volume}.py \
         "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null "${STRICT_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null --allow-untyped-calls \
@@ -78,7 +78,7 @@ step_api_checker() {
 step_released_api() {
     local commit
     check_programs --message-format json-render-diagnostics >"$SCRATCH/checked.json" || return 1
-    for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_FIRST"; do
+    for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_SECOND" "$RELEASED_FIRST"; do
         RELEASED=$commit check_released_loadgen || return
     done
     mkdir "$SCRATCH/released" && git archive "$RELEASED" | tar -x -C "$SCRATCH/released" || return 1

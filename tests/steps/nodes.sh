@@ -10,6 +10,7 @@ step moves            rotating  90 alone  python,java 'replicas move under load 
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
+step memory_replay    rotating  60 alone  root,python 'forty consumers replay scattered batches from a broker in 256 MiB'
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
@@ -17,6 +18,7 @@ step secure_storm     rotating  90 alone  python 'the same on three nodes with S
 step build_released   ci       300 idle   root 'the broker of the last release is built'
 step upgrade          ci       120 last   root,python,java,go 'upgrade, downgrade and later growth lose nothing'
 step upgrade_older    rotating 300 last   root,python,java,go 'the same from the release before that'
+step upgrade_oldest   long     300 last   root,python,java,go 'the same from the first release with clusters'
 
 after upgrade build_released
 
@@ -112,6 +114,17 @@ step_memory_cap() {
     done
 }
 
+step_memory_replay() {
+    local status=0
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/memory_replay.py \
+        "$TARGET/tests/thalweg" "$SCRATCH" || status=$?
+    case $status in
+        0) ;;
+        77) skip 'needs a memory cgroup' ;;
+        *) log_ends "$SCRATCH"/*.log; return 1 ;;
+    esac
+}
+
 step_small_volume() {
     local status=0
     timeout -k 9 400 unshare --mount python3 -B tests/nodes/small_volume.py \
@@ -143,6 +156,8 @@ step_upgrade() {
 }
 
 step_upgrade_older() { RELEASED=$RELEASED_BEFORE step_upgrade; }
+
+step_upgrade_oldest() { RELEASED=$RELEASED_SECOND step_upgrade; }
 
 grow_released() { # the number of nodes that the release has
     local folder=$SCRATCH/upgraded-$1

@@ -2,7 +2,7 @@
 # The rotating steps that cover each part of the tree. If a change calls for more steps than CI has
 # time for, earlier rules win, so durability comes first.
 
-on_change 'src/journal' relaxed memory_cap instructions
+on_change 'src/journal' sort_crashes memory_replay relaxed memory_cap instructions
 on_change 'src/log' plain_kills weekend hours instructions restart
 on_change 'src/runtime' ledger stalled_core no_uring instructions
 on_change 'src/replication src/peers' storm racks cluster_variants
@@ -33,6 +33,6 @@ on_change 'tests/differential' differential_three decisions
 on_change 'tests/browser' console_manage
 on_change 'tests/rdkafka' rdkafka
 on_change 'tests/nodes/harness' racks members storm
-on_change 'tests/nodes/memory_*' memory_cap
+on_change 'tests/nodes/memory_*' memory_cap memory_replay
 on_change 'tests/nodes/mirror_*' mirror_cases mirror_secured mirror_kept mirror_move
 on_change 'tests/nodes/secured*' secure_cluster secure_rollout secure_steering

@@ -10,9 +10,12 @@ use thalweg_base::random::Random;
 
 use crate::broker::{Broker, Recipe};
 use crate::power::{Cut, PowerRig};
+use crate::sorting::await_sorted_file;
 use crate::traffic::{PARTITIONS, TOPIC, Traffic, Workload};
 
 const UNDER_LOAD_MS: u64 = 500;
+/// About the time in which a small segment is sorted.
+const SORTING_MS: u64 = 150;
 /// One start in this many is crashed during recovery.
 const RECOVERY_CRASH_ONE_IN: u64 = 5;
 
@@ -60,9 +63,13 @@ pub struct Campaign {
     /// The core counts that successive starts cycle through.
     pub cores: Vec<usize>,
     pub seed: u64,
+    /// Whether each crash under load waits until the broker sorts a segment.
+    pub while_sorting: bool,
 }
 
 struct State {
+    /// The data directory of the last start.
+    dir: PathBuf,
     random: Random,
     workload: Workload,
     starts: usize,
@@ -77,6 +84,7 @@ impl Campaign {
         let mut state = State {
             workload: Workload::new(&mut random),
             random,
+            dir: PathBuf::new(),
             starts: 0,
             crashed: 0,
             in_recovery: 0,
@@ -108,7 +116,11 @@ impl Campaign {
         self.verify(state, &mut broker, false)?;
         let load = Traffic::launch(&mut state.workload, &broker);
         let wait = Duration::from_millis(state.random.below(UNDER_LOAD_MS));
-        let loaded = load.run_for(wait);
+        let mut loaded = load.run_for(wait);
+        if self.while_sorting {
+            loaded = loaded.and_then(|()| await_sorted_file(&state.dir));
+            thread::sleep(Duration::from_millis(state.random.below(SORTING_MS)));
+        }
         self.crash(state, &mut broker)?;
         load.stop.store(true, Ordering::Relaxed);
         load.collect(&mut state.workload).map_err(Failure::Broker)?;
@@ -141,6 +153,7 @@ impl Campaign {
         };
         let cores = self.cores[state.starts % self.cores.len()];
         state.starts += 1;
+        state.dir.clone_from(&dir);
         self.recipe.start(&dir, cores).map_err(Failure::Setup)
     }
 

@@ -13,4 +13,5 @@ pub mod plug;
 pub mod power;
 pub mod relaxed;
 pub mod restart;
+mod sorting;
 pub mod traffic;

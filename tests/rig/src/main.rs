@@ -65,6 +65,9 @@ struct TestArgs {
     /// Expect a planted bug: succeed only if it is caught
     #[arg(long)]
     expect_caught: bool,
+    /// Crash only after the broker has begun to sort a segment
+    #[arg(long)]
+    while_sorting: bool,
     /// Core counts that successive starts cycle through
     #[arg(long, value_delimiter = ',', default_value = "2")]
     cores: Vec<usize>,
@@ -166,6 +169,7 @@ impl TestArgs {
 
     fn campaign(self, mode: CrashMode) -> Campaign {
         Campaign {
+            while_sorting: self.while_sorting,
             recipe: self.recipe(),
             mode,
             crashes: self.count,

@@ -25,19 +25,27 @@ pub enum Corruption {
     MisdirectedWrite,
     /// A segment's index is corrupt.
     BadFooter,
+    /// A header of a sorted file is corrupt.
+    BadHeader,
+    /// The write group with the newest segment table is corrupt.
+    BadTable,
     /// The write group that records a truncation is corrupt, and the stream has later entries.
     LostTruncation,
 }
 
 /// The corruptions to rotate through. Misdirected writes appear twice, as they do the most damage.
-const CORRUPTIONS: [Corruption; 6] = [
+const CORRUPTIONS: [Corruption; 8] = [
     Corruption::BitFlip,
     Corruption::BadSector,
     Corruption::MisdirectedWrite,
     Corruption::MisdirectedWrite,
     Corruption::BadFooter,
+    Corruption::BadHeader,
+    Corruption::BadTable,
     Corruption::LostTruncation,
 ];
+
+const PAGE_BYTES: u64 = 4_096;
 
 /// An entry's stream and first index.
 type EntryId = (StreamId, Index);
@@ -51,7 +59,7 @@ pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
     let opened = open(&mut disk, settings, START, None).expect("an empty disk opens");
     let (journal, _) = opened.expect("nothing crashed");
     let mut harness = Harness::new(disk, journal, Model::default(), random.next_u64(), START);
-    for _ in 0..200 + random.below(1_000) {
+    for _ in 0..200 + random.below(if harness.is_disk_fast { 4_000 } else { 1_000 }) {
         harness.step();
     }
     harness.quiesce();
@@ -63,6 +71,8 @@ pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
         Corruption::BadSector => disk.spoil(),
         Corruption::MisdirectedWrite => disk.misplace(),
         Corruption::BadFooter => rot_page(&mut disk, b"TWF1"),
+        Corruption::BadHeader => rot_page(&mut disk, b"TWO1"),
+        Corruption::BadTable => rot_table(&mut disk, &harness.journal),
         Corruption::LostTruncation => {
             let group = harness.model.last_implied_truncation();
             group.and_then(|group| rot_page(&mut disk, &header_of(group, settings)))
@@ -92,6 +102,23 @@ fn rot_page(disk: &mut SimDisk, start: &[u8]) -> Option<(FileId, Position)> {
     Some((location.file, Position(location.range.start)))
 }
 
+/// Flips a bit in the header of the write group that the newer superblock names.
+fn rot_table(disk: &mut SimDisk, journal: &Journal) -> Option<(FileId, Position)> {
+    let number = |slot: &[u8], at: usize| slot[at..].first_chunk().copied().map(u32::from_le_bytes);
+    let mut directory = disk.directory(BlockPool::default(), None);
+    let slots = read(&mut directory, FileId(0), 0..2 * PAGE_BYTES);
+    let slot = slots
+        .chunks(PAGE_BYTES as usize)
+        .max_by_key(|slot| number(slot, 8))?;
+    let segment = journal
+        .segments()
+        .into_iter()
+        .find(|it| Some(it.number) == number(slot, 40))?;
+    let at = u64::from(number(slot, 44)?) * PAGE_BYTES;
+    let header = read(&mut directory, segment.file, at..at + PAGE_BYTES);
+    rot_page(disk, &header[..44])
+}
+
 /// Returns the first bytes of a write group in a journal that contains truncations.
 fn header_of(group: u64, settings: Settings) -> Vec<u8> {
     let numbers = [settings.incarnation, group].map(u64::to_le_bytes);
@@ -113,6 +140,13 @@ fn entries_of_group(
     let Some(segment) = segments.iter().find(|segment| segment.file == file) else {
         return (None, BTreeSet::new());
     };
+    if segment.sorted {
+        let bytes = read(&mut directory, file, 0..segment.used.0);
+        return (
+            None,
+            entries_in_page(&bytes, at.0 / PAGE_BYTES * PAGE_BYTES, model),
+        );
+    }
     let check = journal.check_segment(&mut directory, segment);
     let groups = check.expect("a whole segment").groups.into_iter();
     let mut groups = groups.map(|(start, length)| start.0..start.0 + length.0);
@@ -125,6 +159,21 @@ fn entries_of_group(
     let entries = windows.filter_map(|start| starts.get(start).copied());
     let number = bytes[16..].first_chunk().copied().map(u64::from_le_bytes);
     (number, entries.collect())
+}
+
+/// Returns the entries whose payloads overlap the page at `page` of a sorted file.
+fn entries_in_page(file: &[u8], page: u64, model: &Model) -> BTreeSet<EntryId> {
+    let starts = starts_of_payloads(model);
+    let found = (0..page + PAGE_BYTES).zip(file.windows(START_BYTES));
+    let overlapping = found.filter_map(|(at, start)| {
+        let (stream, first) = *starts.get(start)?;
+        let entry = model.streams[&stream]
+            .entries
+            .iter()
+            .find(|it| it.head.first == first)?;
+        (at + u64::from(entry.head.length) > page).then_some((stream, first))
+    });
+    overlapping.collect()
 }
 
 /// The length of the payload prefix that identifies an entry.

@@ -1,14 +1,16 @@
 //! Drives a journal on a simulated disk step by step, checking its invariants along the way.
 
+use std::collections::BTreeSet;
+
 use thalweg_base::crc::crc32c;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Now, Span as Wait, Ticks, WallMs};
 use thalweg_journal::{
     Entry, EntryHead, Index, Journal, JournalError, ReadDone, ReadRequest, ReadToken, Replay,
-    RewriteRequest, Rewriting, Settings, Slice, StreamId,
+    RewriteRequest, Rewriting, Settings, Slice, SortSettings, StreamId,
 };
-use thalweg_runtime::BlockPool;
-use thalweg_runtime::sim::SimDisk;
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
+use thalweg_runtime::{BlockPool, DiskOp, FileId};
 
 use crate::model::{Model, Staged, Stream, head_of, payload_of};
 
@@ -31,13 +33,22 @@ pub struct Harness {
     /// The stream being rewritten, if any.
     rewritten: Option<StreamId>,
     rewrite_entries: Option<Vec<Slice>>,
+    /// Whether the disk keeps up with the writers, so that background work gets far.
+    pub is_disk_fast: bool,
+    pub sorts: bool,
+    /// Whether an operation on a sorted file has begun or ended since this was last reset.
+    pub has_sorter_acted: bool,
+    sorted_files: BTreeSet<FileId>,
+    sorter_tickets: BTreeSet<thalweg_runtime::Ticket>,
+    /// Whether the disk injects no errors.
+    pub reads_must_succeed: bool,
 }
 
 pub fn settings(random: &mut Random) -> Settings {
     Settings {
         segment_bytes: ByteCount::kib(256 << random.below(3)),
         chunk_bytes: ByteCount::kib(64),
-        cache_bytes: ByteCount::kib(256),
+        cache_bytes: ByteCount::kib(256 << (2 * random.below(3))),
         index_cache_bytes: ByteCount::kib(64),
         reserve_bytes: ByteCount(0),
         parts_max: 4 << random.below(3),
@@ -110,6 +121,12 @@ impl Harness {
             journal,
             model,
             is_one_busy: random.one_in(2),
+            is_disk_fast: random.one_in(2),
+            sorts: !random.one_in(3),
+            has_sorter_acted: false,
+            sorted_files: BTreeSet::new(),
+            sorter_tickets: BTreeSet::new(),
+            reads_must_succeed: false,
             random,
             now,
             next_token: 0,
@@ -122,7 +139,7 @@ impl Harness {
 
     /// Performs one random operation and checks the invariants.
     pub fn step(&mut self) {
-        match self.random.below(100) {
+        match self.random.below(if self.is_disk_fast { 250 } else { 100 }) {
             0..30 => self.stage_some(),
             30..33 => self.trim(),
             33 => self.drop_stream(),
@@ -131,7 +148,12 @@ impl Harness {
             65..92 => self.finish_one(),
             92..95 => self.read(),
             95 => self.rewrite(),
-            _ => self.wait(),
+            96 => self.repair(),
+            97..100 => self.wait(),
+            100..110 => self.read(),
+            110 => self.rewrite(),
+            111..140 => self.turn(),
+            _ => self.finish_one(),
         }
         self.check_order();
     }
@@ -167,7 +189,11 @@ impl Harness {
     /// Picks an existing or new stream for the next entry.
     fn pick_or_create(&mut self) -> StreamId {
         let busy = self.busy().filter(|_| self.random.one_in(2));
-        let new_in = if self.is_one_busy { 100 } else { 10 };
+        let new_in = if self.is_one_busy || self.is_disk_fast {
+            100
+        } else {
+            10
+        };
         match busy.or_else(|| self.pick()) {
             Some(id) if !self.random.one_in(new_in) => id,
             _ => {
@@ -299,9 +325,54 @@ impl Harness {
         let mut ops = Vec::new();
         self.journal.end_turn(self.now, &self.model, &mut ops);
         for op in ops {
+            self.note_if_of_sorter(&op);
             self.disk.submit(self.now.ticks, op);
         }
         self.poll_rewrite();
+    }
+
+    fn note_if_of_sorter(&mut self, op: &DiskOp) {
+        let file = match *op {
+            // The length of a segment, or of the front of a recycled one, is a power of two.
+            DiskOp::Prepare { file, length, .. } if !length.0.is_power_of_two() => {
+                self.sorted_files.insert(file);
+                file
+            }
+            DiskOp::Write { file, .. }
+            | DiskOp::Flush { file, .. }
+            | DiskOp::Remove { file, .. } => file,
+            _ => return,
+        };
+        if self.sorted_files.contains(&file) {
+            self.sorter_tickets.insert(op.ticket());
+            self.has_sorter_acted = true;
+        }
+    }
+
+    /// Leaves this many bytes free on the disk, or any number.
+    pub fn limit_free_space(&mut self, bytes: Option<u64>) {
+        let capacity = bytes.map(|free| ByteCount(self.disk.used().0 + free));
+        self.disk.set_faults(DiskFaults {
+            capacity: capacity.unwrap_or(DiskFaults::NONE.capacity),
+            ..DiskFaults::NONE
+        });
+    }
+
+    /// Replaces an entry with an equal copy, as the repair from another replica does.
+    fn repair(&mut self) {
+        let Some(id) = self.pick() else { return };
+        let entries = &self.model.streams[&id].entries;
+        let number = self.random.below(entries.len() as u64 + 1) as usize;
+        let Some(Staged { head, .. }) = entries.get(number) else {
+            return;
+        };
+        let copy = Slice {
+            head: *head,
+            payload: payload_of(head).into(),
+        };
+        if self.journal.replace(&[copy], &self.model).is_ok() {
+            self.disk.tally.hit("repaired");
+        }
     }
 
     /// Starts rewriting a stream, which relocates its entries without changing them.
@@ -348,6 +419,7 @@ impl Harness {
         let Some(ticket) = tickets.get(pick) else {
             return;
         };
+        self.has_sorter_acted |= self.sorter_tickets.remove(ticket);
         let done = self.disk.finish(*ticket);
         self.journal.completed(self.now, done);
         if self.random.one_in(2) {
@@ -361,6 +433,14 @@ impl Harness {
     fn wait(&mut self) {
         let millis = 1 + self.random.below(80);
         self.advance(Wait::millis(millis));
+        let sorting = SortSettings {
+            is_enabled: self.sorts,
+            delay: Wait::millis(20),
+        };
+        self.journal.sort(sorting, self.now);
+        if self.sorts {
+            self.journal.survey();
+        }
         self.turn();
     }
 
@@ -394,6 +474,11 @@ impl Harness {
 
     /// Checks that a read returned what was staged. Ignores errors, which the disk may inject.
     fn check_read(&self, done: ReadDone) {
+        if let Err(error) = done.result
+            && self.reads_must_succeed
+        {
+            assert_eq!(error, JournalError::OutOfRange);
+        }
         for slice in done.result.unwrap_or_default() {
             check_slice(&self.model, &slice.head, &slice.payload);
         }

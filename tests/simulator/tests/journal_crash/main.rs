@@ -10,6 +10,7 @@ mod damage;
 mod expected;
 mod harness;
 mod model;
+mod sorting;
 
 use std::collections::BTreeMap;
 
@@ -286,6 +287,7 @@ fn check(
         let max = point.staged;
         panic!("{LOST}: at least {promised}, at most {max}: {seen:?}")
     });
+    assert_eq!(journal.damage(), [], "a crash is no damage");
     let mut model = point.model.clone();
     model.keep(last);
     check_replay(&replayed, &model);

@@ -14,7 +14,6 @@ use thalweg_base::scale::{
     Limit, scale_down, scale_down_only, set_fragment_bytes, set_sweep_interval,
 };
 use thalweg_base::{ByteCount, Span};
-use thalweg_journal::Settings;
 use thalweg_runtime::sim::LinkSpeed;
 
 /// A batch size above the 16 MiB that limit every request except Produce.
@@ -195,7 +194,7 @@ impl Scenario {
         if self.controllers > 0 {
             cluster.separate_first(self.controllers);
         }
-        self.size_journal(&mut cluster.journal, random);
+        self.configure_journal(&mut cluster, random);
         for key in [
             "offsets.topic.num.partitions",
             "transaction.state.log.num.partitions",
@@ -248,7 +247,21 @@ impl Scenario {
         cluster
     }
 
-    fn size_journal(&self, journal: &mut Settings, random: &mut Random) {
+    /// Draws whether segments are sorted. Without a delay, they are within a short run.
+    fn sort_configs(&self) -> [(&'static str, String); 2] {
+        let random = &mut stream(self.seed, "sorting");
+        [
+            ("journal.sort.enable", (!random.one_in(4)).to_string()),
+            (
+                "journal.sort.delay.ms",
+                pick(random, &[0, 0, 4_000]).to_string(),
+            ),
+        ]
+    }
+
+    fn configure_journal(&self, cluster: &mut Cluster, random: &mut Random) {
+        cluster.broker_configs.extend(self.sort_configs());
+        let journal = &mut cluster.journal;
         if self.has(Feature::HugeBatch) {
             journal.segment_bytes = ByteCount::mib(64);
             journal.cache_bytes = ByteCount::mib(64);
