@@ -449,12 +449,7 @@ impl Journal {
     /// Returns whether a read of `stream` at `from` is likely to go to a sorted file. Few long
     /// reads are then much cheaper than many short ones.
     pub fn reads_sorted_file(&self, stream: StreamId, from: Index) -> bool {
-        let catalog = &self.writer.catalog;
-        let part = catalog
-            .streams
-            .get(stream)
-            .and_then(|it| it.parts.get(it.part_at(from)?));
-        let segment = part.and_then(|part| catalog.segments.get(&part.lowest()));
+        let segment = self.writer.catalog.segment_at(stream, from);
         segment.is_some_and(|it| it.sorted.is_some() && !it.has_tail_cache_index())
     }
 

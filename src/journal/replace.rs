@@ -118,7 +118,19 @@ impl Journal {
         let group = self.writer.newest_staged();
         // Rows of an open group cannot be read.
         self.writer.seal_open_rows();
+        self.recheck_if_sorted(stream, until);
         staged.map(|()| Placed { group })
+    }
+
+    /// Checks the entry after a repaired one. Damage to a sorted file hits consecutive entries, and
+    /// a consumer would otherwise find them one by one, with a backoff for each.
+    fn recheck_if_sorted(&mut self, stream: StreamId, from: Index) {
+        let segment = self.writer.catalog.segment_at(stream, from);
+        if segment.is_some_and(|segment| segment.sorted.is_some()) {
+            self.reads.unwritten_from = self.writer.unwritten_from();
+            self.reads
+                .recheck(&mut self.writer.read_view(), stream, from);
+        }
     }
 
     /// Replaces the folded parts in a range with their pieces, which the last read has looked up.

@@ -124,7 +124,7 @@ pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 /// The token of `Journal::load_index`.
 pub(super) const PEEK: ReadToken = ReadToken(u64::MAX - 19);
 
-/// The token of the read that confirms damage which the sorter has found. Its result is dropped.
+/// The token of `Reads::recheck`, whose result is dropped.
 pub(super) const RECHECK: ReadToken = ReadToken(u64::MAX - 22);
 
 impl ReadToken {

@@ -436,6 +436,13 @@ impl Catalog {
         PageBatch::new(id.segment, start..end.min(start + PAGES_PER_READ))
     }
 
+    /// Returns the segment of the entry at `index`, or the oldest one of its folded part.
+    pub fn segment_at(&self, stream: StreamId, index: Index) -> Option<&Segment> {
+        let stream = self.streams.get(stream)?;
+        self.segments
+            .get(&stream.parts[stream.part_at(index)?].lowest())
+    }
+
     /// Returns a segment that is open or pinned.
     pub fn segment_mut(&mut self, number: u32) -> &mut Segment {
         self.segments.get_mut(&number).expect("the segment exists")

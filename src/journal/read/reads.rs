@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::damage::LostRange;
+use crate::entry::{Index, StreamId};
 use crate::error::JournalError;
 use crate::format::group::SegmentPosition;
 use crate::format::pages::PageBatch;
@@ -11,7 +12,7 @@ use crate::index::catalog::{Catalog, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
 use crate::requests::{
-    CLEANING, PEEK, RECHECK, RECOUNT, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings,
+    CLEANING, PEEK, RECHECK, RECOUNT, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, SCRUB, Settings,
 };
 use crate::scheduler::{Read, Scheduler};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
@@ -197,6 +198,20 @@ impl Reads {
             };
             return Some(ReadDone { token, result });
         }
+    }
+
+    /// Reads the entry at `from` from the device, only to report it if it is damaged.
+    pub fn recheck(&mut self, view: &mut ReadView<'_>, stream: StreamId, from: Index) {
+        let request = ReadRequest {
+            token: RECHECK,
+            stream,
+            from,
+            until: Index(i64::MAX),
+            bytes_max: ByteCount(0),
+            first_whole: true,
+            entries_max: 1,
+        };
+        self.start(view, Query::Read(request));
     }
 
     /// Records the range that a read has failed on.

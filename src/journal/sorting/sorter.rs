@@ -12,9 +12,8 @@ use crate::format::group::SegmentPosition;
 use crate::format::pages::RunId;
 use crate::format::sorted::SortedHeader;
 use crate::index::catalog::{pin, unpin};
-use crate::read::plan::Query;
 use crate::read::reads::Reads;
-use crate::requests::{RECHECK, ReadRequest, SortSettings};
+use crate::requests::SortSettings;
 use crate::scheduler::Read;
 use crate::tickets::Tickets;
 use crate::write::checkpoint::Round;
@@ -334,17 +333,12 @@ fn report_unreadable(
         "a segment cannot be read for sorting; it is kept as it is"
     );
     if let Some(entry) = entry {
-        let request = ReadRequest {
-            token: RECHECK,
-            stream: entry.stream,
-            // The entry's first indexes may be trimmed.
-            from: Index(entry.end().0 - 1),
-            until: entry.end(),
-            bytes_max: ByteCount(0),
-            first_whole: true,
-            entries_max: 1,
-        };
         reads.unwritten_from = writer.unwritten_from();
-        reads.start(&mut writer.read_view(), Query::Read(request));
+        // The entry's first indexes may be trimmed.
+        reads.recheck(
+            &mut writer.read_view(),
+            entry.stream,
+            Index(entry.end().0 - 1),
+        );
     }
 }

@@ -325,6 +325,32 @@ fn a_damaged_entry_is_reported_and_its_segment_is_sorted_after_the_repair() {
 }
 
 #[test]
+fn each_repair_in_a_sorted_file_reports_the_next_damaged_entry_without_a_reader() {
+    let mut world = sorted();
+    let (file, copies) = (
+        world.sorted()[0].file,
+        world.read_range(StreamId(16), 0, 20),
+    );
+    for copy in &copies[3..15] {
+        let at = world.disk.locate_in(file, &copy.payload);
+        world.disk.corrupt(file, at.expect("it is in that file"));
+    }
+
+    world.journal.verify(StreamId(16), Index(3));
+    world.settle();
+    while let Some(lost) = world.journal.take_lost().pop() {
+        let copy = &copies[lost.first.0 as usize..][..1];
+        world
+            .journal
+            .replace(copy, &world.caller)
+            .expect("the copy is accepted");
+        world.settle();
+    }
+
+    world.crash_and_reopen();
+}
+
+#[test]
 fn no_single_header_footer_page_or_table_is_needed() {
     let header = sorted().sorted()[1];
     let pages = header.footers().into_iter();
