@@ -64,7 +64,7 @@ pub fn replacement<'a>(
     match altered {
         Target::Topic(topic) => Ok(Command::AlterConfig {
             id: topic.id,
-            ends_pause: context.pause_ended_by(configs.keys()),
+            ends_pause: context.pause_ended_by(configs.iter()),
             configs,
             minimum: context.default_min_isr(),
         }),
@@ -89,11 +89,15 @@ pub fn edits<'a>(
     reject_duplicates(resource.configs.iter().map(|config| &config.name))?;
     let edits = resource.configs.iter().map(edit);
     let mut edits = edits.collect::<Result<Vec<ConfigEdit>, _>>()?;
+    let ends_pause = context.pause_ended_by(edits.iter().filter_map(|it| match &it.what {
+        Edit::Set(value) => Some((&it.name, value)),
+        Edit::Delete | Edit::Append(_) | Edit::Subtract(_) => None,
+    }));
     context.resolve_default_policy(&altered, &mut edits);
     match altered {
         Target::Topic(topic) => Ok(Command::EditConfig {
             id: topic.id,
-            ends_pause: context.pause_ended_by(edits.iter().map(|it| &it.name)),
+            ends_pause,
             edits,
             minimum: context.default_min_isr(),
         }),
@@ -180,9 +184,16 @@ impl<'a> Alterable<'a> {
         }
     }
 
-    /// Returns the pause that ends for a topic whose `keys` are set: they are not outdated then.
-    fn pause_ended_by<'k>(&self, mut keys: impl Iterator<Item = &'k String>) -> Option<WallMs> {
-        let sets_cleanup = keys.any(|key| key == TOPIC_POLICY || key.starts_with("retention."));
+    /// Returns the pause that ends for a topic whose `configs` are set. Lifting one limit does not
+    /// end it, because the other limit may still be outdated.
+    fn pause_ended_by<'k>(
+        &self,
+        mut configs: impl Iterator<Item = (&'k String, &'k String)>,
+    ) -> Option<WallMs> {
+        let sets_cleanup = configs.any(|(key, value)| {
+            let is_limit = key.starts_with("retention.") && !value.trim().starts_with('-');
+            is_limit || key == TOPIC_POLICY
+        });
         self.pause_end.filter(|_| sets_cleanup)
     }
 

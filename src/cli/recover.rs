@@ -79,23 +79,40 @@ fn declare_restore(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> 
                 the earlier ones. In a cluster, run this on every node before any starts.";
     print_outcome(
         options,
-        text,
+        &with_next_step(options, text),
         json!({ "replaces_producer_ids_below": next_id }),
     )
 }
 
 /// Names the missing shards and, with `--execute`, creates them again.
 fn replace_disk(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
-    let shards = disks::replace_missing(dir, options.execute)?;
-    let text = if shards.is_empty() {
-        "No shard is missing.".to_owned()
+    let shards = disks::replace_missing(dir, false)?;
+    let log = journals::open_metadata(dir)?;
+    let lost = disks::unreplicated(log.metadata(), dir.manifest.node, &shards);
+    let json = json!({ "shards": shards, "lost": lost });
+    if shards.is_empty() {
+        return print_outcome(options, "No shard is missing.", json);
+    }
+    if options.execute {
+        disks::replace_missing(dir, true)?;
+    }
+    let refill = if log.metadata().nodes().len() > 1 {
+        ", and copy their replicas from the other nodes"
     } else {
-        format!(
-            "The shards {shards:?} start empty, and copy their replicas from the other nodes. \
-             Records without another replica are lost, and the old disk cannot be put back."
-        )
+        ""
     };
-    print_outcome(options, &text, json!({ "shards": shards }))
+    let text = format!(
+        "The shards {shards:?} start empty{refill}.\n{}The old disk cannot be put back.",
+        listed("have no other replica, and lose all their records", &lost)
+    );
+    print_outcome(options, &with_next_step(options, &text), json)
+}
+
+fn with_next_step(options: &Recover, text: &str) -> String {
+    if options.execute {
+        return text.to_owned();
+    }
+    format!("{text}\nNothing was changed: add --execute to proceed.")
 }
 
 fn print_outcome(
@@ -105,10 +122,7 @@ fn print_outcome(
 ) -> Result<u8, Failure> {
     json["executed"] = options.execute.into();
     match options.output {
-        Output::Text if options.execute => print_line(text)?,
-        Output::Text => print_line(format!(
-            "{text}\nNothing was changed: add --execute to proceed."
-        ))?,
+        Output::Text => print_line(text)?,
         Output::Json => print_line(json)?,
     }
     Ok(0)
@@ -119,15 +133,9 @@ fn accept_metadata(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> 
     let shards = accept(dir, options.execute)?;
     let unknown: usize = shards.iter().map(|it| it.unknown).sum();
     let shards = Vec::from_iter(shards.iter().map(|it| it.shard.0));
-    match options.output {
-        Output::Text => print_line(acceptance_text(&shards, unknown, options.execute))?,
-        Output::Json => print_line(json!({
-            "shards": shards,
-            "unknown_to_metadata": unknown,
-            "executed": options.execute,
-        }))?,
-    }
-    Ok(0)
+    let text = acceptance_text(&shards, unknown, options.execute);
+    let json = json!({ "shards": shards, "unknown_to_metadata": unknown });
+    print_outcome(options, &text, json)
 }
 
 fn acceptance_text(shards: &[u16], unknown: usize, is_executed: bool) -> String {

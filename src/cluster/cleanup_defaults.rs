@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::command::BrokerScope;
+use super::decide::Refusal;
 use super::members::{NodeState, Registration};
 use super::metadata::Metadata;
 use super::metadata_version::MetadataVersion;
@@ -189,6 +190,13 @@ impl CleanupDefaults {
     }
 }
 
+impl Registration {
+    /// Returns whether the node may have defaults that an earlier release has kept in force.
+    fn has_older_defaults(&self) -> bool {
+        self.remembered_defaults != Some(BTreeSet::new())
+    }
+}
+
 impl Metadata {
     /// Adds to a registration the node's remembered defaults, which a new disk does not have.
     pub(super) fn with_omitted_defaults(&self, node: NodeId, facts: &Registration) -> Registration {
@@ -200,25 +208,73 @@ impl Metadata {
         let others = self.members.facts.iter().filter(|(id, _)| **id != node);
         let mut all = others.map(|(_, other)| &**other).chain([facts]);
         let is_upgraded = all.all(|it| it.supports(MetadataVersion::FaultModel));
+        let values = defaults.as_ref().map(|it| it.values.clone());
+        let is_unchanged = self
+            .member(node)
+            .is_some_and(|it| it.cleanup_defaults == values);
+        let keeps_older_rule = is_unchanged && self.has_older_disagreement(node);
         Registration {
-            cleanup_defaults: defaults.as_ref().map(|it| it.values.clone()),
+            cleanup_defaults: values,
             remembered_defaults: defaults
                 .and_then(|it| it.remembered)
-                .filter(|_| is_upgraded),
+                .filter(|_| is_upgraded && !keeps_older_rule),
             ..facts.clone()
         }
     }
 
-    /// Returns the brokers whose defaults count. A fenced one counts only if it may have remembered
-    /// defaults, or while most are fenced: the first one to return must not decide alone.
+    /// Returns whether the brokers' defaults differ, and those of `node` are from before
+    /// `MetadataVersion::FaultModel`. The rules of that version would then delete more.
+    pub fn has_older_disagreement(&self, node: NodeId) -> bool {
+        let mut all = self
+            .brokers()
+            .filter_map(|it| CleanupDefaults::of(self, it));
+        self.member(node)
+            .is_some_and(|it| it.remembered_defaults.is_none())
+            && all.next().is_some_and(|first| all.any(|it| it != first))
+    }
+
+    /// Returns whether `CleanupDefaults::joint_limit` applies.
+    pub fn joins_limits(&self) -> bool {
+        let mut members = self.brokers().filter_map(|it| self.member(it));
+        self.supports(MetadataVersion::FaultModel)
+            && members.all(|it| it.remembered_defaults.is_some())
+    }
+
+    /// Checks that no records are kept only by defaults that `node` has from an earlier release.
+    pub(super) fn check_others_keep_as_much(&self, node: NodeId) -> Result<(), Refusal> {
+        if !self.is_broker(node) || !self.member(node).is_some_and(|it| it.has_older_defaults()) {
+            return Ok(());
+        }
+        let mut others = self.brokers_deciding_cleanup();
+        others.retain(|other| *other != node && !self.roster().removing.contains(other));
+        let others = others
+            .into_iter()
+            .filter_map(|it| CleanupDefaults::of(self, it));
+        let both =
+            CleanupDefaults::of(self, node).zip(others.reduce(CleanupDefaults::keeping_most));
+        if !both.is_some_and(|(of_node, others)| of_node.keeps_more_than(others)) {
+            return Ok(());
+        }
+        let keys = KEYS.into_iter().filter_map(ConfigKey::find);
+        let why = format!(
+            "node {} keeps more by default than the other brokers, which would delete records \
+             without it: first run 'thalweg config set --all-brokers KEY=VALUE' for those that \
+             differ of {}",
+            node.0,
+            Vec::from_iter(keys.map(|key| key.broker_name)).join(", ")
+        );
+        Err(Refusal::NotPossible { why: why.into() })
+    }
+
+    /// Returns the brokers whose defaults count. A fenced one counts only with defaults from an
+    /// earlier release, or while most are fenced: the first one to return must not decide alone.
     pub fn brokers_deciding_cleanup(&self) -> Vec<NodeId> {
         let members = Vec::from_iter(self.brokers().filter_map(|it| Some((it, self.member(it)?))));
         let fenced = members.iter().filter(|(_, it)| it.state == NodeState::Gone);
         let is_outage = fenced.count() * 2 > members.len();
-        let counted = members.into_iter().filter(|(_, it)| {
-            let may_remember = it.remembered_defaults != Some(BTreeSet::new());
-            it.state != NodeState::Gone || may_remember || is_outage
-        });
+        let counted = members
+            .into_iter()
+            .filter(|(_, it)| it.state != NodeState::Gone || it.has_older_defaults() || is_outage);
         counted.map(|(node, _)| node).collect()
     }
 }
@@ -226,6 +282,7 @@ impl Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::roles::Role;
     use crate::test_world::World;
 
     fn defaults(values: [&str; 3]) -> CleanupDefaults {
@@ -238,25 +295,85 @@ mod tests {
         assert_eq!(defaults(["shred", "5", "9"]), CleanupDefaults::KEEP_ALL);
     }
 
+    fn restart(world: &mut World, node: u16, version: MetadataVersion, retention: Option<&str>) {
+        let value = retention.map(|it| ("retention.ms".to_owned(), it.to_owned()));
+        world.fence(&[NodeId(node)]);
+        world.start_with(NodeId(node), |it| {
+            it.level = version.level();
+            it.cleanup_defaults = Some(Overrides::from_iter(value));
+            it.remembered_defaults = Some(BTreeSet::new());
+        });
+    }
+
+    /// Restarts the nodes 1 to 3 twice, so that each registers while all run `version`.
+    fn restart_all(world: &mut World, version: MetadataVersion, retentions: [&str; 3]) {
+        for (node, retention) in (1..=3).zip(retentions).cycle().take(6) {
+            restart(world, node, version, Some(retention));
+        }
+    }
+
+    #[test]
+    fn a_disagreement_from_before_the_upgrade_keeps_its_rules_until_it_ends_or_changes() {
+        let differing = ["5", "5", "-1"];
+        for (between, has_ended) in [
+            (differing, false),
+            (["5"; 3], true),
+            (["6", "6", "7"], true),
+        ] {
+            let mut world = World::new(3, 1);
+            restart_all(&mut world, MetadataVersion::Mirror, differing);
+
+            for retentions in [differing, between, differing] {
+                restart_all(&mut world, MetadataVersion::FaultModel, retentions);
+            }
+            world.fence(&[NodeId(3)]);
+
+            let metadata = &world.metadata;
+            assert_eq!(metadata.joins_limits(), has_ended);
+            assert_eq!(
+                metadata.check_others_keep_as_much(NodeId(3)).is_ok(),
+                has_ended
+            );
+            assert_eq!(
+                metadata.brokers_deciding_cleanup().contains(&NodeId(3)),
+                !has_ended
+            );
+        }
+    }
+
+    #[test]
+    fn the_only_broker_with_a_remembered_default_stays_a_broker() {
+        for version in [MetadataVersion::Mirror, MetadataVersion::FaultModel] {
+            let mut world = World::new(3, 1);
+            restart_all(&mut world, MetadataVersion::Mirror, ["-1"; 3]);
+            for (node, retention) in [
+                (1, None),
+                (2, None),
+                (3, None),
+                (1, Some("5")),
+                (2, Some("5")),
+            ] {
+                restart(&mut world, node, version, retention);
+            }
+
+            let refusal = world.metadata.check_removal(NodeId(3));
+
+            assert!(format!("{refusal:?}").contains("config set --all-brokers"));
+            assert!(world.set_role(3, Role::Controller).is_err());
+            assert!(world.metadata.check_removal(NodeId(2)).is_ok());
+        }
+    }
+
     #[test]
     fn a_fenced_broker_counts_only_in_an_outage_or_with_a_default_from_before_the_upgrade() {
-        let restart = |world: &mut World, node, version: MetadataVersion, keeps_all: bool| {
-            let value = keeps_all.then(|| ("retention.ms".to_owned(), "-1".to_owned()));
-            world.fence(&[NodeId(node)]);
-            world.start_with(NodeId(node), |it| {
-                it.level = version.level();
-                it.cleanup_defaults = Some(Overrides::from_iter(value));
-                it.remembered_defaults = Some(BTreeSet::new());
-            });
-        };
         for (former, expected) in [
             (MetadataVersion::Mirror, 3),
             (MetadataVersion::FaultModel, 2),
         ] {
             let mut world = World::new(3, 1);
-            restart(&mut world, 3, former, true);
+            restart(&mut world, 3, former, Some("-1"));
             for node in [3, 3, 2, 1] {
-                restart(&mut world, node, MetadataVersion::FaultModel, false);
+                restart(&mut world, node, MetadataVersion::FaultModel, None);
             }
 
             world.fence(&[NodeId(3)]);

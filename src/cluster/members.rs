@@ -65,7 +65,8 @@ pub struct Registration {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_defaults: Option<Overrides>,
     /// The keys of `cleanup_defaults` that stay in force although they are not configured. It is
-    /// `None` before `MetadataVersion::FaultModel`, when every omitted key does.
+    /// `None` while every omitted key does: before `MetadataVersion::FaultModel`, and during a
+    /// disagreement from that time (`Metadata::has_older_disagreement`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remembered_defaults: Option<std::collections::BTreeSet<String>>,
     /// The node has found that the metadata lacks changes, so no node cleans up before this time.

@@ -108,6 +108,7 @@ impl Metadata {
             Role::Controller => {
                 if is_new {
                     self.check_no_replicas(node)?;
+                    self.check_others_keep_as_much(node)?;
                 }
                 roster.controllers.insert(node);
                 let of_node = self.sets().filter(|set| set.nodes.contains(&node));

@@ -286,6 +286,7 @@ impl Metadata {
             return Err(impossible(why));
         }
         self.check_no_replicas(node)?;
+        self.check_others_keep_as_much(node)?;
         self.check_other_may_vote(node)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::partitions::Partitions;
-use thalweg_journal::StreamId;
+use thalweg_journal::{Journal, StreamId};
 
 /// A reason why a partition is not compacted as its config says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +14,8 @@ pub enum CompactionHold {
     Damage,
     /// The last round could not decompress a batch.
     LargeBatch,
+    /// The journal has no space for rewritten batches.
+    FullDisk,
 }
 
 pub(super) type CompactionHolds = BTreeSet<(StreamId, CompactionHold)>;
@@ -30,13 +32,17 @@ pub(super) fn note(holds: &mut CompactionHolds, hold: (StreamId, CompactionHold)
 }
 
 impl Partitions {
-    /// Returns the holds that the last scan or round of any partition has found.
-    pub fn compaction_holds(&mut self) -> BTreeSet<CompactionHold> {
+    /// Returns the holds that the last scan or round of any partition has found, and a full disk.
+    pub fn compaction_holds(&mut self, journal: &Journal) -> BTreeSet<CompactionHold> {
         let mut holds = std::mem::take(&mut self.compaction_holds);
         holds.retain(|(stream, _)| {
             self.compacted.contains_key(stream) && self.find_to_compact(*stream).is_some()
         });
         self.compaction_holds = holds;
-        self.compaction_holds.iter().map(|it| it.1).collect()
+        let lacks_space = journal.is_full() && !self.compacted.is_empty();
+        let found = self.compaction_holds.iter().map(|it| it.1);
+        found
+            .chain(lacks_space.then_some(CompactionHold::FullDisk))
+            .collect()
     }
 }

@@ -109,7 +109,8 @@ def replace_one_disk(week):
     with week.stopped(3):
         shutil.rmtree(week.disks[3][1])
         os.mkdir(week.disks[3][1])
-        assert week.offline(3, "cluster", "recover", "--replaced-disk")["shards"] == [1]
+        report = week.offline(3, "cluster", "recover", "--replaced-disk")
+        assert report["shards"] == [1] and report["lost"] == [], report
         assert week.findings(3, "shards")[0].startswith("problem")
         week.start(3)
         assert week.processes.pop(3).wait(TIMEOUT_S) == 73

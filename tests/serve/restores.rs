@@ -9,10 +9,10 @@ use crate::support::{Broker, Scratch, batch_of, run_failing, serve};
 
 const FLAGS: &[&str] = &["--dev", "--cores", "2", "--shards", "2"];
 
-/// Runs `cluster recover --accept-metadata`, and returns its report.
-fn accept_metadata(directory: &Path, flags: &[&str]) -> String {
+/// Runs `cluster recover` with the flag `mode`, and returns its report.
+fn recover(mode: &str, directory: &Path, flags: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
-    command.args(["cluster", "recover", "--accept-metadata", "--data-dir"]);
+    command.args(["cluster", "recover", mode, "--data-dir"]);
     let output = command.arg(directory).args(flags).output();
     let output = output.expect("spawn failed");
     assert!(output.status.success(), "{output:?}");
@@ -43,12 +43,12 @@ fn an_older_shard_0_starts_only_after_its_metadata_is_accepted() {
     fs::remove_dir_all(data.join("shard-0")).expect("it exists");
     fs::rename(&backup, data.join("shard-0")).expect("it exists");
 
-    let report = accept_metadata(&data, &[]);
+    let report = recover("--accept-metadata", &data, &[]);
     assert!(report.contains("Nothing was changed"), "{report}");
     let (code, printed) = run_failing(serve(&data, FLAGS));
     assert_eq!(code, Some(74), "{printed}");
     assert!(printed.contains("--accept-metadata"), "{printed}");
-    accept_metadata(&data, &["--execute"]);
+    recover("--accept-metadata", &data, &["--execute"]);
 
     let broker = Broker::start(&data, FLAGS);
     let mut client = broker.connect();
@@ -69,4 +69,20 @@ fn directories_in_another_order_do_not_start_a_new_node() {
 
     assert_ne!(code, Some(0));
     assert!(printed.contains("name that directory first"), "{printed}");
+}
+
+#[test]
+fn the_dry_run_for_a_replaced_disk_names_the_partitions_that_a_single_node_loses() {
+    let scratch = Scratch::new("serve-replaced-disk");
+    let data = scratch.path("data");
+    let broker = Broker::start(&data, FLAGS);
+    broker.connect().create_topic("t", 2);
+    assert_eq!(broker.stop().0, Some(0));
+    fs::remove_dir_all(data.join("shard-1")).expect("it exists");
+
+    let report = recover("--replaced-disk", &data, &[]);
+
+    assert_eq!(report.matches(" t-").count(), 1, "{report}");
+    assert!(!report.contains("other nodes"), "{report}");
+    assert!(!data.join("shard-1").exists());
 }

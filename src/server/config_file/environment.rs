@@ -65,8 +65,8 @@ pub fn read(
             ));
             continue;
         }
-        if let Some(key) = key.strip_prefix("cfg.")
-            && let Some(defaults) = defaults_keeping_more(key, &value)
+        if let Some(key) = bitnami_key(&name)
+            && let Some(defaults) = defaults_keeping_more(&key, &value)
         {
             // In the order of the names, a smaller unit of time comes later and takes precedence.
             found.bitnami_defaults.extend(defaults);
@@ -106,11 +106,12 @@ pub(crate) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String
     let non_empty = variables
         .iter()
         .filter(|(_, value)| !value.trim().is_empty());
-    let keys = non_empty.filter_map(|(name, value)| {
-        let key = key_of(name)?.strip_prefix("cfg.")?.to_owned();
-        Some((key, value.clone()))
-    });
+    let keys = non_empty.filter_map(|(name, value)| Some((bitnami_key(name)?, value.clone())));
     keys.collect()
+}
+
+fn bitnami_key(name: &str) -> Option<String> {
+    Some(key_of(name)?.strip_prefix("cfg.")?.to_owned())
 }
 
 /// Defaults `listeners` to the advertised ports on all interfaces, as Apache Kafka's image does.

@@ -4,7 +4,9 @@ use std::fmt;
 use std::fs;
 use std::path::PathBuf;
 
+use thalweg_base::NodeId;
 use thalweg_base::failure::Failure;
+use thalweg_cluster::Metadata;
 
 use super::files::{io_failure, is_same, sync};
 use super::shard_lookup::parent_of;
@@ -79,4 +81,19 @@ pub fn replace_missing(dir: &mut DataDir, execute: bool) -> Result<Vec<u16>, Fai
         }
     }
     Ok(missing.into_iter().map(|(id, _)| id).collect())
+}
+
+/// Returns the names of the partitions whose only replica is on one of these `shards` of `node`.
+pub fn unreplicated(metadata: &Metadata, node: NodeId, shards: &[u16]) -> Vec<String> {
+    let mut names = Vec::new();
+    for topic in metadata.topics() {
+        for location in topic.partitions() {
+            let mut nodes = metadata.nodes().map(|(other, _)| other);
+            let is_elsewhere = nodes.any(|other| other != node && metadata.holds(other, location));
+            if !is_elsewhere && shards.contains(&metadata.shard_on(node, location).0) {
+                names.push(format!("{}-{}", topic.name, location.partition));
+            }
+        }
+    }
+    names
 }

@@ -307,27 +307,26 @@ pub fn hold_all(paths: &[PathBuf]) -> Result<DataDir, Failure> {
     let existing = paths.iter().filter(|it| it.is_dir());
     let locks = existing.map(|it| lock(it, "; stop that one first"));
     let mut locks: Vec<File> = locks.collect::<Result<_, _>>()?;
-    let manifest = read_manifest(path)?
+    let dir = read(paths)?
         .ok_or_else(|| Failure::data_dir(format!("{}: the manifest is missing", path.display())))?;
     let named = NamedDirectories::new(paths);
-    let manifest = with_shards_found(manifest, &named)?;
-    locks.extend(lock_shards(path, &manifest.shards, &named)?);
-    Ok(DataDir {
-        path: path.to_owned(),
-        manifest,
-        is_new: false,
-        locks,
-    })
+    locks.extend(lock_shards(path, &dir.manifest.shards, &named)?);
+    Ok(DataDir { locks, ..dir })
 }
 
 /// Finds the shards as a start does, but takes no lock. Returns `None` for a new directory.
 pub(crate) fn read_unlocked(paths: &[PathBuf]) -> Result<Option<DataDir>, Failure> {
+    let checked = |dir: DataDir| check_existing(&dir.path, &dir.manifest, None).map(|()| dir);
+    read(paths)?.map(checked).transpose()
+}
+
+/// Reads the manifest, if there is one, and looks for its shards.
+fn read(paths: &[PathBuf]) -> Result<Option<DataDir>, Failure> {
     let path = first_of(paths);
     let Some(manifest) = read_manifest(path)? else {
         return Ok(None);
     };
     let manifest = with_shards_found(manifest, &NamedDirectories::new(paths))?;
-    check_existing(path, &manifest, None)?;
     Ok(Some(DataDir {
         path: path.to_owned(),
         manifest,

@@ -14,6 +14,7 @@ use thalweg_runtime::FileId;
 use thalweg_shard::ShardPlace;
 
 use super::files::{first_of, is_same, write_atomically};
+use super::journal_files;
 
 const OWNER_FILE: &str = "owner";
 
@@ -38,14 +39,17 @@ impl<'a> NamedDirectories<'a> {
     /// The shard may be another node's, or it is unknown which of several copies is meant.
     pub fn find(&self, shard: &ShardPlace) -> Result<String, Failure> {
         let stored = self.first().join(&shard.directory);
-        if self.contains(&stored) {
-            return Ok(shard.directory.clone());
-        }
         let name = format!("shard-{}", shard.id.0);
         let namesakes = self.paths.iter().map(|path| path.join(&name));
         let namesakes: Vec<PathBuf> = namesakes.filter(|it| self.contains(it)).collect();
         let is_shard = |it: &&PathBuf| incarnation_in(&superblock(it)) == Some(shard.incarnation);
         let copies: Vec<&PathBuf> = namesakes.iter().filter(is_shard).collect();
+        if self.contains(&stored) {
+            copies
+                .iter()
+                .try_for_each(|copy| check_not_partly_moved(&stored, copy))?;
+            return Ok(shard.directory.clone());
+        }
         let (id, shown) = (shard.id, stored.display());
         let refusal = match (&copies[..], owner_of(&stored)) {
             ([one, other, ..], _) => format!(
@@ -146,6 +150,25 @@ fn superblock(shard: &Path) -> Vec<u8> {
 fn is_changed(stored: &Path, copy: &Path) -> bool {
     let (stored, copy) = (superblock(stored), superblock(copy));
     incarnation_in(&stored) == incarnation_in(&copy) && stored != copy
+}
+
+/// Refuses a shard that lacks files of its `copy`, unless a broker has run since and may have
+/// deleted them. Between disks, `mv` copies all files and then removes the originals one by one.
+fn check_not_partly_moved(stored: &Path, copy: &Path) -> Result<(), Failure> {
+    if is_same(stored, copy) || is_changed(stored, copy) {
+        return Ok(());
+    }
+    let files = journal_files::list(copy);
+    let mut names = files.iter().filter_map(|file| file.file_name());
+    if names.all(|name| stored.join(name).exists()) {
+        return Ok(());
+    }
+    Err(Failure::data_dir(format!(
+        "{0} lacks journal files that its copy {1} has. If a move to {1} was interrupted, move {0} \
+         out of the data directories. If {1} is an outdated copy, move that out instead",
+        stored.display(),
+        copy.display()
+    )))
 }
 
 #[cfg(test)]

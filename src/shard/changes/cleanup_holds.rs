@@ -13,7 +13,14 @@ const UNCONFIRMED: &str = "The quorum has not confirmed the configs, so nothing 
 const CLOCK_JUMP: &str = "Retention ignores a jump of the clock. Correct the time, or stop the \
     broker and run 'thalweg doctor --accept-clock'.";
 const DIFFERING: &str = "The brokers' defaults differ, so only what all would delete is deleted. \
-    Configure them alike, or run 'thalweg config set --all-brokers KEY=VALUE'.";
+    Stopping the most generous broker deletes records. Configure them alike, or run 'thalweg \
+    config set --all-brokers KEY=VALUE'.";
+const DIFFERING_SINCE_UPGRADE: &str = "The brokers' defaults have differed since before the \
+    upgrade, so each key has its most generous value. Once that broker's defaults have changed, \
+    stopping it deletes records. Configure them alike, or run 'thalweg config set --all-brokers \
+    KEY=VALUE'.";
+const FULL_DISK: &str = "Compaction needs free space, and a disk is full. Enlarge it, delete \
+    topics or other files, or shorten a retention.";
 const MISSING_REPLICA: &str = "Partitions that lack a replica in sync keep their tombstones, and \
     records above the high watermark. Let the replica catch up, or remove its node.";
 const OPEN_TRANSACTION: &str = "Compaction stops at a transaction that has been open for over 15 \
@@ -25,14 +32,15 @@ const LARGE_BATCH: &str = "Compaction cannot decompress a batch, and keeps all n
 
 impl Shard {
     /// Returns each possible reason and, if it applies, a description with the way to end it.
-    pub(crate) fn cleanup_holds(&self) -> [(&'static str, Option<String>); 9] {
+    pub(crate) fn cleanup_holds(&self) -> [(&'static str, Option<String>); 10] {
         let now = self.turn.now;
         let configs = &self.metadata.topic_configs;
         let when = |applies: bool, text: &str| applies.then(|| text.to_owned());
         let paused = self.cleanup_pause_end().map(|end| {
             format!(
                 "After a recovery, retention and compaction pause for another {} min. Setting a \
-                 topic's retention.ms, retention.bytes or cleanup.policy ends its pause.",
+                 topic's retention.ms, retention.bytes or cleanup.policy to a value other than -1 \
+                 ends its pause, so correct all of them in one command.",
                 (end.0 - now.wall.0).max(0) / 60_000 + 1
             )
         });
@@ -49,13 +57,18 @@ impl Shard {
                 .filter(|it| it.nodes.contains(&self.config.node));
             local.any(|set| !set.has_full_isr() && image.set_load(set.id) > 0)
         });
+        let differing = if self.metadata.image().is_some_and(|it| it.joins_limits()) {
+            DIFFERING
+        } else {
+            DIFFERING_SINCE_UPGRADE
+        };
         let has = |hold| (self.metadata.compaction_holds.values()).any(|it| it.contains(&hold));
         [
             ("recovery_pause", paused),
             ("remembered_default", remembered),
             (
                 "differing_defaults",
-                when(configs.has_disagreement, DIFFERING),
+                when(configs.has_disagreement, differing),
             ),
             ("unconfirmed_metadata", when(is_unconfirmed, UNCONFIRMED)),
             ("clock_jump", when(has_jump, CLOCK_JUMP)),
@@ -64,6 +77,7 @@ impl Shard {
                 "open_transaction",
                 when(has(CompactionHold::OpenTransaction), OPEN_TRANSACTION),
             ),
+            ("full_disk", when(has(CompactionHold::FullDisk), FULL_DISK)),
             ("damage", when(has(CompactionHold::Damage), DAMAGE)),
             (
                 "large_batch",
@@ -74,7 +88,10 @@ impl Shard {
 
     /// Tells all shards when this shard's holds change, since any may receive DescribeCluster.
     pub(crate) fn announce_compaction_holds(&mut self) {
-        let holds = self.replicas.partitions.compaction_holds();
+        let holds = self
+            .replicas
+            .partitions
+            .compaction_holds(&self.replicas.journal);
         let known = self.metadata.compaction_holds.entry(self.id).or_default();
         if *known != holds {
             self.turn

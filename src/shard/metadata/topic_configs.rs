@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thalweg_admin::{InForce, Source};
 use thalweg_base::NodeId;
 use thalweg_cluster::cleanup_defaults::{CleanupDefaults, StaticDefaults, cleanup_overrides};
-use thalweg_cluster::{Metadata, MetadataVersion, Topic};
+use thalweg_cluster::{Metadata, Topic};
 use thalweg_log::{ConfigKey, Conversion, TopicConfig};
 use thalweg_wire::batch::Codec;
 
@@ -100,7 +100,7 @@ impl TopicConfigs {
         Self {
             registered,
             remembered_keys,
-            ..Self::beside(broker, &all, image.supports(MetadataVersion::FaultModel))
+            ..Self::beside(broker, &all, image.joins_limits())
         }
     }
 

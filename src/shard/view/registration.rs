@@ -49,13 +49,15 @@ impl BrokerView<'_> {
             return false;
         };
         let (offline_shards, free_space) = cluster.storage.report();
-        let is_upgraded = image.is_some_and(|it| it.supports(MetadataVersion::FaultModel));
+        let lists_remembered = image.is_some_and(|it| {
+            it.supports(MetadataVersion::FaultModel) && !it.has_older_disagreement(self.config.node)
+        });
         // A controller running an older release does not record the metadata version.
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
             && member.level == cluster.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(cluster.peers.config())
             && member.cleanup_defaults.is_some() == self.registers_cleanup_defaults()
-            && member.remembered_defaults.is_some() == is_upgraded
+            && member.remembered_defaults.is_some() == lists_remembered
             && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.

@@ -19,11 +19,16 @@ pub(super) fn count(client: &mut Client) -> Option<usize> {
 }
 
 impl Status {
-    /// Returns the running brokers whose copies are not counted.
-    fn uncounted(&self) -> impl Iterator<Item = &Node> {
+    /// Returns the running brokers, if the cluster is Thalweg's.
+    pub(super) fn running_brokers(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.values();
         let nodes = nodes.filter(|_| self.numbers == NodeNumbers::OfThalweg);
-        nodes.filter(|it| it.is_up && it.role != Role::Controller && it.copies.is_none())
+        nodes.filter(|it| it.is_up && it.role != Role::Controller)
+    }
+
+    /// Returns the running brokers whose copies are not counted.
+    fn uncounted(&self) -> impl Iterator<Item = &Node> {
+        self.running_brokers().filter(|it| it.copies.is_none())
     }
 
     /// Queries those brokers for their copies and their holds on cleanup, all at once.
@@ -53,8 +58,7 @@ impl Status {
         if !unknown.is_empty() {
             writeln!(
                 f,
-                "These nodes did not answer whether they have records set aside: {unknown}. Their \
-                 holds on cleanup are unknown too."
+                "These nodes did not answer whether they have records set aside: {unknown}."
             )?;
         }
         Ok(())
@@ -70,6 +74,7 @@ mod tests {
             id,
             is_up: true,
             copies,
+            holds: (id == 1000).then(holds::Holds::new),
             ..Node::default()
         };
         let nodes = [1000, 2000].into_iter().zip(copies).map(node);
@@ -80,6 +85,13 @@ mod tests {
         };
         assert!(status.problems().is_empty());
         status.to_string()
+    }
+
+    #[test]
+    fn a_broker_that_reports_its_copies_but_not_its_holds_is_named() {
+        let text = text_of([Some(0); 2]);
+
+        assert!(text.contains("whether cleanup is held back: 2."), "{text}");
     }
 
     #[test]

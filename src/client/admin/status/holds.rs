@@ -31,6 +31,14 @@ impl Status {
             let nodes = self.numbers.join(nodes, ", ");
             writeln!(f, "Cleanup is held back on {noun} {nodes}. {text}")?;
         }
+        let unknown = self.running_brokers().filter(|it| it.holds.is_none());
+        let unknown = self.numbers.join(unknown.map(|it| it.id), ", ");
+        if !unknown.is_empty() {
+            writeln!(
+                f,
+                "These nodes did not report whether cleanup is held back: {unknown}."
+            )?;
+        }
         Ok(())
     }
 }

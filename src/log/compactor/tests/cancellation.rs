@@ -105,7 +105,7 @@ fn a_transaction_is_a_hold_only_while_it_has_long_been_open() {
     log.write(BatchBuilder::new().producer(1, 0, 0).transactional(), &[1]);
     let holds_after = |log: &mut Compacted, hours| {
         log.compact(hours);
-        Vec::from_iter(log.world.partitions.compaction_holds())
+        Vec::from_iter(log.world.partitions.compaction_holds(&log.world.journal))
     };
 
     assert_eq!(holds_after(&mut log, 0), []);

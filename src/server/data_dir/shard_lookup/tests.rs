@@ -117,6 +117,29 @@ fn a_moved_disk_is_found_and_two_copies_of_it_are_refused() {
 }
 
 #[test]
+fn the_source_of_an_interrupted_move_is_refused_until_it_is_gone() {
+    let disks = Disks::new("interrupted");
+    disks.check_uses("a,b,copy-b", "b");
+
+    fs::write(disks.0.join("copy-b/shard-1/00000099.journal"), "").expect("ours");
+    disks.check_refused("a,b,copy-b", "lacks journal files");
+    fs::remove_file(disks.0.join("b/shard-1/00000000.journal")).expect("ours");
+    disks.check_refused("a,b,copy-b", "lacks journal files");
+
+    fs::remove_dir_all(disks.0.join("b/shard-1")).expect("ours");
+    disks.check_uses("a,b,copy-b", "copy-b");
+}
+
+#[test]
+fn an_outdated_copy_with_more_files_does_not_stop_a_shard_that_has_run_since() {
+    let disks = Disks::new("stale");
+    fs::write(disks.0.join("copy-b/shard-1/00000099.journal"), "").expect("ours");
+    disks.run("a,b");
+
+    disks.check_uses("a,b,copy-b", "b");
+}
+
+#[test]
 fn an_outdated_copy_of_a_second_disk_is_refused() {
     let disks = Disks::new("outdated");
     disks.run("a,b");

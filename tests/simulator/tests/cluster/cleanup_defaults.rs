@@ -156,6 +156,22 @@ fn a_cluster_with_all_disks_full_applies_its_retention() {
 }
 
 #[test]
+fn a_full_disk_with_a_compacted_topic_is_reported_as_a_hold() {
+    let (mut cluster, leader) = with_full_disks();
+    let is_held = |it: &mut Cluster| holds(it, leader).contains(&"full_disk".to_owned());
+    assert!(!is_held(&mut cluster));
+
+    let edit = edit_of(
+        configs::TOPIC,
+        TOPIC,
+        &[("cleanup.policy", SET, Some("compact"))],
+    );
+    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+
+    cluster.until("the hold is reported", is_held);
+}
+
+#[test]
 fn a_recovery_leaves_time_to_repeat_a_lost_change_of_the_retention() {
     let mut cluster = with_a_missed_change();
     let known = cluster.metadata(0).expect("it is up");
@@ -270,6 +286,49 @@ fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
     cluster.boot(0);
 
     assert_eq!(registered(&mut cluster), NODES);
+}
+
+#[test]
+fn an_upgrade_keeps_what_a_stopped_broker_keeps_until_the_brokers_agree() {
+    let mut cluster = Cluster::down(6_746, 1);
+    let older_release = Some(OlderRelease {
+        metadata_version: MetadataVersion::Mirror.level(),
+        last_process: NODES as u64,
+    });
+    let overrides = Overrides {
+        older_release,
+        ..Overrides::default()
+    };
+    overrides.set();
+    cluster
+        .node_configs
+        .extend([(0, KEY, "1000"), (1, KEY, "1000"), (2, KEY, "-1")]);
+    cluster
+        .broker_configs
+        .push(("log.roll.ms", "1000".to_owned()));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    cluster.produce("first");
+    for node in 0..NODES {
+        cluster.kill(node);
+        cluster.boot(node);
+        cluster.until_healthy();
+    }
+    cluster.advance(Span::seconds(10));
+
+    cluster.kill(2);
+
+    assert!(keeps_first_record(&mut cluster, 0));
+    assert_eq!(
+        holds(&mut cluster, 0),
+        ["differing_defaults", "missing_replica"]
+    );
+    cluster.boot(2);
+    cluster.until_healthy();
+    set_retention(&mut cluster, 0, "1000");
+    assert!(!keeps_first_record(&mut cluster, 0));
+    assert!(cluster.metadata(0).expect("it is up").joins_limits());
 }
 
 #[test]

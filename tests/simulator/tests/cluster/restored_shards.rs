@@ -6,7 +6,7 @@ use super::Cluster;
 use super::cleanup_defaults::holds;
 use super::operator_elections::init_producer;
 use super::scripted::TOPIC;
-use simulator::broker::configs::{self, SET, edit_of};
+use simulator::broker::configs::{self, DELETE, SET, edit_of};
 use simulator::broker::{batch_of, create_topic_request, produce_of};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Recovery;
@@ -129,12 +129,15 @@ fn setting_a_topics_retention_ends_its_pause_also_after_a_restart() {
         cluster.accepts_metadata = None;
         cluster.create_topic(0, "other", 1);
 
-        for (topic, key, is_kept) in [
-            ("other", "retention.ms", true),
-            (TOPIC, "max.message.bytes", true),
-            (TOPIC, "retention.ms", false),
+        for (topic, key, value, is_kept) in [
+            ("other", "retention.ms", Some("1000"), true),
+            (TOPIC, "max.message.bytes", Some("1000"), true),
+            (TOPIC, "retention.bytes", None, true),
+            (TOPIC, "retention.bytes", Some("-1"), true),
+            (TOPIC, "retention.ms", Some("1000"), false),
         ] {
-            let edit = edit_of(configs::TOPIC, topic, &[(key, SET, Some("1000"))]);
+            let operation = value.map_or(DELETE, |_| SET);
+            let edit = edit_of(configs::TOPIC, topic, &[(key, operation, value)]);
             assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
             cluster.kill(0);
             assert!(starts(&mut cluster, 0, has_peer_port));
