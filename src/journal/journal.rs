@@ -305,6 +305,11 @@ impl Journal {
         self.lacks_space && !self.writer.files.has_prepared(Need::Data)
     }
 
+    /// Returns whether rewrites are refused because there is no space for another segment.
+    pub fn lacks_space_for_rewrites(&self) -> bool {
+        self.is_full() || self.writer.files.is_disk_full()
+    }
+
     /// Deletes all of `stream` below `first`. Durable with the returned write group.
     pub fn trim(&mut self, stream: StreamId, first: Index) -> Result<Placed, JournalError> {
         let row = Row::bare(Kind::Trim, stream, first);

@@ -39,7 +39,7 @@ impl Partitions {
             self.compacted.contains_key(stream) && self.find_to_compact(*stream).is_some()
         });
         self.compaction_holds = holds;
-        let lacks_space = journal.is_full() && !self.compacted.is_empty();
+        let lacks_space = journal.lacks_space_for_rewrites() && !self.compacted.is_empty();
         let found = self.compaction_holds.iter().map(|it| it.1);
         found
             .chain(lacks_space.then_some(CompactionHold::FullDisk))
