@@ -2,7 +2,8 @@
 # The rotating steps that cover each part of the tree. If a change calls for more steps than CI has
 # time for, earlier rules win, so durability comes first.
 
-on_change 'src/journal' sort_crashes memory_replay relaxed memory_cap instructions
+on_change 'src/journal' relaxed memory_cap instructions
+on_change 'src/journal/sorting' sort_crashes memory_replay kept_sorted
 on_change 'src/log' plain_kills weekend hours instructions restart
 on_change 'src/runtime' ledger stalled_core no_uring instructions
 on_change 'src/replication src/peers' storm racks cluster_variants
