@@ -25,6 +25,14 @@ impl Partitions {
         may_have_holes.then(|| partition.end.plus(must_fetch.into()))
     }
 
+    /// Returns the `compaction_bound` that a follower reports. If it has none but has missed an
+    /// unclean election, it reports 0, because only the leader knows of holes in its own log.
+    pub fn bound_to_report(&self, stream: StreamId) -> Option<Offset> {
+        let has_missed = !self.has_older_nodes && self.has_missed_election(self.find(stream)?);
+        self.compaction_bound(stream)
+            .or(has_missed.then_some(Offset(0)))
+    }
+
     /// Ends the copies in a set in which this replica is eligible to lead. A checkpoint keeps
     /// a restart from taking them for interrupted ones.
     pub fn finish_copies(&mut self, journal: &mut Journal, set: SetId) {

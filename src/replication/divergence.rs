@@ -17,7 +17,7 @@ pub struct Reported {
     /// does not know any then.
     requested: BTreeSet<StreamId>,
     pub refills: BTreeMap<StreamId, RefillStart>,
-    /// See `Partitions::compaction_bound`. Empty below metadata version 13.
+    /// See `Partitions::bound_to_report`. Empty below metadata version 13.
     pub compaction_bounds: BTreeMap<StreamId, Offset>,
     /// The set's `had_unclean_election` when those bounds arrived.
     pub had_unclean_election: bool,
@@ -146,10 +146,15 @@ impl Reported {
     /// committed records that the leader lacks. Those values would be the newest in the other log.
     fn may_miss_values(&self, follower: &History, end: Offset, storage: &ShardStorage<'_>) -> bool {
         let (stream, partitions) = (follower.stream, &*storage.partitions);
-        let bound = match self.compaction_bounds.get(&stream) {
-            Some(bound) if self.had_unclean_election => *bound,
+        let mut reported = self.compaction_bounds.get(&stream).copied();
+        if reported == Some(Offset(0)) && !is_planted("only the follower's holes count") {
+            let may_have_holes = partitions.compaction_bound(stream).is_some();
+            reported = may_have_holes.then(|| follower.end.plus(1));
+        }
+        let bound = match reported {
+            Some(bound) if self.had_unclean_election => bound,
             // A gap or a lost page cache discards no log that is a prefix of its own.
-            Some(bound) => follower.end.min(*bound),
+            Some(bound) => follower.end.min(bound),
             None if partitions.has_compaction(stream) => follower.end,
             None => return false,
         };

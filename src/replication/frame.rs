@@ -48,7 +48,7 @@ pub enum Frame {
     /// From a follower, before its response to `Begin`: the compacted partitions whose records have
     /// all come from this leader, each with the `version` and `group` of the `Align` that began it.
     Refills(Round, Vec<(StreamId, RefillStart)>),
-    /// From a follower, before its response to `Begin`: each `Partitions::compaction_bound`.
+    /// From a follower, before its response to `Begin`: each `Partitions::bound_to_report`.
     Compacted(Round, Vec<(StreamId, Offset)>),
     /// From the leader, before `Align`: the partitions whose records the follower must set aside
     /// before it truncates them.

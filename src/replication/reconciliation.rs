@@ -141,7 +141,7 @@ impl Replicator {
         let copied = all
             .iter()
             .filter(|it| self.has_long_histories && it.start < it.end);
-        let bound = |stream| Some((stream, storage.partitions.compaction_bound(stream)?));
+        let bound = |stream| Some((stream, storage.partitions.bound_to_report(stream)?));
         let bounds = Vec::from_iter(copied.clone().filter_map(|it| bound(it.stream)));
         for bounds in bounds.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
             self.out.push(from, Frame::Compacted(round, bounds));

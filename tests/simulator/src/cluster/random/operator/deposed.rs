@@ -22,9 +22,10 @@ use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 pub const REPLICAS_DIFFER: &str = "replicas have different values after an unclean election";
 
 pub const PARTIAL_ELECTED: &str = "deposed: a partial copy of a compacted log is elected";
+pub const FORMER_ELECTED: &str = "deposed: a partial copy of a formerly compacted log is elected";
 const PARTIAL_FOLLOWS: &str = "deposed: a partial copy of a compacted log follows";
 const DAMAGED: &str = "deposed: a replica is damaged after the election";
-pub const EVENTS: &[&str] = &[PARTIAL_ELECTED, PARTIAL_FOLLOWS, DAMAGED];
+pub const EVENTS: &[&str] = &[PARTIAL_ELECTED, FORMER_ELECTED, PARTIAL_FOLLOWS, DAMAGED];
 
 const NAME: &str = "operator-deposed";
 /// The number of keys whose first values the deposed leader compacts away.
@@ -48,16 +49,18 @@ impl Run {
         }
         let id = self.compact_without_followers(&nodes, random)?;
         let elected = pick(random, &nodes[1..]);
-        // A replica that has never had holes cannot know of those in an elected partial copy.
-        if elected == nodes[1] && random.one_in(3) {
+        let ends_compaction = random.one_in(2);
+        if ends_compaction {
             self.set_config(TOPIC, NAME, "cleanup.policy", "delete")?;
         }
         if let Some(copier) = nodes.get(2).copied() {
             let is_partial = self.copy_partly(id, nodes[0], copier)?;
-            let event = if elected == copier {
-                PARTIAL_ELECTED
-            } else {
+            let event = if elected != copier {
                 PARTIAL_FOLLOWS
+            } else if ends_compaction {
+                FORMER_ELECTED
+            } else {
+                PARTIAL_ELECTED
             };
             self.sim.tally.add(event, is_partial.into());
         }

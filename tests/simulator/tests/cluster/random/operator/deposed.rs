@@ -9,6 +9,7 @@ use simulator::cluster::random::operator::deposed::*;
 fn replicas_agree_after_the_election_of_a_partial_copy_of_a_compacted_log() {
     let outline = Outline::of(&[1; 5]).with(&[Feature::DeposedLeader]);
     let outline = outline.with_faults(&[]);
-    check_reached(&outline, &[PARTIAL_ELECTED]);
+    check_reached(&outline, &[PARTIAL_ELECTED, FORMER_ELECTED]);
     check_noticed(&outline, "a deposed leader's holes stay", REPLICAS_DIFFER);
+    check_noticed(&outline, "only the follower's holes count", REPLICAS_DIFFER);
 }
