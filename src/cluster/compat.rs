@@ -176,3 +176,24 @@ mod associated_items {
         }
     }
 }
+
+pub mod cleanup_defaults {
+    pub use crate::cleanup_defaults::*;
+    use thalweg_base::NodeId;
+    use thalweg_log::Overrides;
+
+    #[doc(hidden)]
+    #[deprecated = "replaced by `omitted`"]
+    pub fn add_omitted(given: &mut Overrides, former: Overrides) {
+        given.extend(omitted(given, former));
+    }
+
+    impl CleanupDefaults {
+        #[doc(hidden)]
+        #[deprecated = "replaced by `Metadata::brokers_deciding_cleanup`"]
+        pub fn of_others(metadata: &crate::Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
+            let others = metadata.brokers().filter(|node| *node != local);
+            Vec::from_iter(others.filter_map(|node| Some((node, Self::of(metadata, node)?))))
+        }
+    }
+}

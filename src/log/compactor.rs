@@ -39,6 +39,8 @@ pub struct Compactor {
     /// Whether a round has made progress since the last scan, so that more work may be left.
     made_progress: bool,
     backoff_until: Ticks,
+    /// Whether no round may start before the next `poll`.
+    is_suspended: bool,
     /// The partitions in `TOO_LARGE_BACKOFF`, each with its end.
     paused: BTreeMap<StreamId, Ticks>,
     /// The segment last rolled early for the due partitions, so that one round covers all their
@@ -132,9 +134,16 @@ impl Compactor {
         journal: &mut Journal,
         time: RetentionTime,
     ) {
+        self.is_suspended = false;
         if self.active.is_none() && self.due.is_empty() && time.ticks >= self.backoff_until {
             self.find(partitions, journal, time);
         }
+    }
+
+    /// Starts no further round until the next `poll`.
+    pub fn suspend(&mut self) {
+        self.is_suspended = true;
+        self.due.clear();
     }
 
     /// Makes rounds wait until `confirm` has passed the time of their scan. They then remove only
@@ -183,7 +192,7 @@ impl Compactor {
         has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) {
-        if self.active.is_some() {
+        if self.active.is_some() || self.is_suspended {
             return;
         }
         if self.due.is_empty() && std::mem::take(&mut self.made_progress) {

@@ -90,6 +90,17 @@ mod associated_items {
             fn has_cut(self: &Self, a: &EntryHead) -> bool = was_truncated;
             fn trust_leader(self: &mut Self, a: &Journal, b: StreamId, c: AckToken) = ack_on_leader;
         }
+
+        #[doc(hidden)]
+        #[deprecated = "replaced by `producers`"]
+        pub fn open_producer_epochs(&self) -> std::collections::BTreeSet<(i64, i16)> {
+            let open = self.slots.iter().flatten().flat_map(|partition| {
+                let open = partition.transactions.iter().flat_map(|it| &it.open);
+                let ids = open.map(|it| it.producer);
+                ids.filter_map(|id| Some((id, partition.producers.epoch_of(id)?)))
+            });
+            open.collect()
+        }
     }
 
     impl RetentionClock {

@@ -87,5 +87,9 @@ mod associated_items {
                 self: &mut Self, a: NodeId, b: Frame, c: &mut Seat<'_>, d: Now
             ) -> bool = on_frame;
         }
+
+        #[doc(hidden)]
+        #[deprecated = "the log itself records which compacted entries it has copied"]
+        pub fn before_sets_change(&self, _: &mut thalweg_log::Partitions) {}
     }
 }

@@ -10,7 +10,6 @@ use super::leader::LeaderState;
 use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::{Command, Metadata, MetadataVersion, SetId};
-use thalweg_log::Partitions;
 
 /// The time after which the completion is requested again, for further topics or after a failure.
 const COMPLETION_RETRY: Span = Span::millis(500);
@@ -76,10 +75,6 @@ impl Replicator {
         };
         state.set.in_sync.iter().all(is_confirmed) && !state.set.eligible.iter().any(is_available)
     }
-
-    #[doc(hidden)]
-    #[deprecated = "the log itself records which compacted entries it has copied"]
-    pub fn before_sets_change(&self, _: &mut Partitions) {}
 }
 
 /// Asks the replicas once more for the set's gaps, and returns true when they have answered. One

@@ -71,3 +71,14 @@ mod associated_items {
         }
     }
 }
+
+impl Transactions {
+    /// Has these producer ids, and all lower ones, replaced once.
+    #[doc(hidden)]
+    #[deprecated = "replaced by `restored_below`"]
+    pub fn note_open_transactions(&mut self, epochs: impl IntoIterator<Item = (i64, i16)>) {
+        for (id, _) in epochs {
+            self.restored_below = self.restored_below.max(id.saturating_add(1));
+        }
+    }
+}
