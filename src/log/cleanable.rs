@@ -168,10 +168,8 @@ impl Partitions {
             let stable = partition.last_stable_offset();
             let is_open =
                 stable < partition.high_watermark && age_ms(stable) > OPEN_TRANSACTION_MS_MAX;
-            let is_damaged = self.has_repairable_damage(*stream);
             let holds = &mut self.compaction_holds;
             compaction_holds::note(holds, (*stream, CompactionHold::OpenTransaction), is_open);
-            compaction_holds::note(holds, (*stream, CompactionHold::Damage), is_damaged);
         }
         let is_last = scanned < SCANNED_MAX;
         self.compacted_cursor = StreamId(if is_last { 0 } else { last.0 + 1 });

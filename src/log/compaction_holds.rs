@@ -32,17 +32,21 @@ pub(super) fn note(holds: &mut CompactionHolds, hold: (StreamId, CompactionHold)
 }
 
 impl Partitions {
-    /// Returns the holds that the last scan or round of any partition has found, and a full disk.
+    /// Returns the holds that the last scan or round of any partition has found, damage, and a full
+    /// disk. Damage cannot wait for a scan, because a round that has met it delays the next one.
     pub fn compaction_holds(&mut self, journal: &Journal) -> BTreeSet<CompactionHold> {
-        let mut holds = std::mem::take(&mut self.compaction_holds);
-        holds.retain(|(stream, _)| {
-            self.compacted.contains_key(stream) && self.find_to_compact(*stream).is_some()
-        });
-        self.compaction_holds = holds;
-        let lacks_space = journal.lacks_space_for_rewrites() && !self.compacted.is_empty();
-        let found = self.compaction_holds.iter().map(|it| it.1);
-        found
-            .chain(lacks_space.then_some(CompactionHold::FullDisk))
-            .collect()
+        let mut damaged = self.damaged_streams().into_iter();
+        let mut noted = std::mem::take(&mut self.compaction_holds);
+        let is_compacted = |it| self.has_compaction(it) && self.find_to_compact(it).is_some();
+        noted.retain(|(stream, _)| is_compacted(*stream));
+        let mut holds = BTreeSet::from_iter(noted.iter().map(|(_, hold)| *hold));
+        if damaged.any(|it| is_compacted(it) && self.has_repairable_damage(it)) {
+            holds.insert(CompactionHold::Damage);
+        }
+        if journal.lacks_space_for_rewrites() && !self.compacted.is_empty() {
+            holds.insert(CompactionHold::FullDisk);
+        }
+        self.compaction_holds = noted;
+        holds
     }
 }

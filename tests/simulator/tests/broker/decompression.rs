@@ -3,6 +3,8 @@
 use super::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{Codec, NewRecord};
+use thalweg_wire::codes::CLEANUP_HOLDS;
+use thalweg_wire::messages::DescribeClusterRequest;
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 const TIME: i64 = 1_760_000_000_000;
@@ -40,6 +42,15 @@ fn produce(broker: &mut Broker, topic: &str, batch: Bytes) -> i16 {
     let socket = broker.connect();
     let response = broker.call(socket, &produce_of(topic, 0, -1, batch), 9);
     response.responses[0].partition_responses[0].error_code
+}
+
+fn has_large_batch_hold(broker: &mut Broker) -> bool {
+    let socket = broker.connect();
+    let tags = [(CLEANUP_HOLDS, Bytes::new())].into();
+    let request = DescribeClusterRequest::default().with_unknown_tagged_fields(tags);
+    let json = &broker.call(socket, &request, 1).unknown_tagged_fields[&CLEANUP_HOLDS];
+    let holds: serde_json::Map<_, _> = serde_json::from_slice(json).expect("an object");
+    holds.contains_key("large_batch")
 }
 
 #[test]
@@ -110,6 +121,12 @@ fn compaction_keeps_a_batch_beyond_the_limit_and_the_tombstone_of_its_key() {
     };
     assert_eq!(values(&mut broker, 0)[..2], [5 * MIB, 0]);
     assert_eq!(values(&mut broker, 2), [3]);
+    assert!(has_large_batch_hold(&mut broker));
+
+    let policy = [("cleanup.policy", configs::SET, Some("delete"))];
+    broker.edit(configs::TOPIC, "t", &policy);
+    broker.advance(Span::seconds(20));
+    assert!(!has_large_batch_hold(&mut broker));
 }
 
 #[test]
