@@ -270,14 +270,9 @@ impl Startup<'_> {
         let homes = self.homes().into_iter();
         let parent = |home: ShardHome| display(home.directory.parent().unwrap_or(&home.directory));
         let log_dirs: Vec<String> = homes.map(parent).collect();
-        let shards = manifest.shards.iter().zip(&log_dirs);
-        let configs = shards.map(|(shard, log_dir)| {
+        let configs = manifest.shards.iter().map(|shard| {
             let mut journal = manifest.journal_of(shard);
             journal.cache_bytes = cache;
-            // All shards on a disk may see the same free space and allocate a segment at the same
-            // time.
-            let sharing = log_dirs.iter().filter(|it| *it == log_dir).count() as u64;
-            journal.reserve_bytes.0 += (sharing - 1) * journal.segment_bytes.0;
             let mut config = ShardConfig::new(
                 manifest.node,
                 manifest.cluster_id.clone(),
@@ -286,6 +281,9 @@ impl Startup<'_> {
                 journal,
             );
             config.log_dirs = log_dirs.clone();
+            // All shards on a disk may see the same free space and allocate a segment at once.
+            let others = config.shards_beside(shard.id) as u64 - 1;
+            config.journal.reserve_bytes.0 += others * journal.segment_bytes.0;
             config.clock_accepted = manifest.clock_accepted;
             config.has_added_shards = manifest.has_added_shards;
             config.loggers = self.loggers.clone();

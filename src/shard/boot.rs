@@ -148,11 +148,13 @@ impl Shard {
 /// Creates the coordinators, without any partition. `random` generates member ids.
 fn open_coordinators(config: &ShardConfig, random: Random) -> Coordinators {
     let memory = &config.defaults.memory;
-    let mut transactions = TransactionCoordinator::new(config.transactions, memory.transactions);
-    transactions.note_restore(config.defaults.restored_below);
     Coordinators {
         groups: GroupCoordinator::new(config.groups, memory.groups, random),
-        transactions,
+        transactions: TransactionCoordinator::new(
+            config.transactions,
+            memory.transactions,
+            config.defaults.restored_below,
+        ),
         shares: ShareCoordinator::new(config.shares, memory.share_groups),
     }
 }

@@ -53,14 +53,16 @@ pub(super) fn per_shard(metrics: &str, name: &str) -> Vec<u64> {
         .collect()
 }
 
+/// Returns the sum of a metric over all shards, or `None` if it is absent.
+pub(super) fn sum(metrics: &str, name: &str) -> Option<u64> {
+    let values = per_shard(metrics, name);
+    values.into_iter().reduce(u64::saturating_add)
+}
+
 /// Builds the finding from the scraped metrics. Returns `None` if the pacing metrics are absent.
 fn evaluate(metrics: &str) -> Option<Finding> {
-    let sum = |name| {
-        per_shard(metrics, name)
-            .into_iter()
-            .reduce(u64::saturating_add)
-    };
-    let (rate, stalls) = (sum(LIMIT)?, sum(STALLS)?);
+    let rate = sum(metrics, LIMIT)?;
+    let stalls = sum(metrics, STALLS)?;
     let limits = per_shard(metrics, LIMIT);
     let paced = limits.iter().filter(|limit| **limit > 0).count();
     if paced == 0 {

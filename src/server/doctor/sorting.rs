@@ -6,7 +6,7 @@ use thalweg_admin::BrokerConfig;
 use thalweg_base::ByteCount;
 
 use super::finding::Finding;
-use super::pacing::per_shard;
+use super::pacing::{per_shard, sum};
 use crate::data_dir;
 use crate::offline::inspection::Inspection;
 
@@ -38,13 +38,8 @@ pub fn check_stopped(paths: &[PathBuf], broker: &BrokerConfig) -> Option<Finding
 
 /// Checks the metrics of a running broker. Returns `None` if it is too old to have them.
 pub(super) fn check_running(metrics: &str) -> Option<Finding> {
-    let sum = |name| {
-        per_shard(metrics, name)
-            .into_iter()
-            .reduce(u64::saturating_add)
-    };
-    let sorted = sum("thalweg_journal_sorted_segments")?;
-    let due = ByteCount(sum("thalweg_journal_sort_due_bytes")?);
+    let sorted = sum(metrics, "thalweg_journal_sorted_segments")?;
+    let due = ByteCount(sum(metrics, "thalweg_journal_sort_due_bytes")?);
     if per_shard(metrics, "thalweg_journal_sorting").contains(&0) {
         let state = "; turned off, or paused by low disk space or a failed write";
         return Some(finding(sorted, due, state).advice([ENABLE]));

@@ -148,7 +148,7 @@ impl ShardConfig {
     }
 
     /// Returns the number of shards in the data directory of `shard`.
-    pub(super) fn shards_beside(&self, shard: ShardId) -> usize {
+    pub fn shards_beside(&self, shard: ShardId) -> usize {
         let directory = self.log_dirs.get(usize::from(shard.0));
         self.log_dirs
             .iter()

@@ -42,9 +42,10 @@ pub struct TxnState {
 }
 
 impl TransactionCoordinator {
-    pub fn new(config: TxnConfig, memory: ByteCount) -> Self {
+    pub fn new(config: TxnConfig, memory: ByteCount, restored_below: i64) -> Self {
         let mut txns = Transactions::new(config);
         txns.memory = memory;
+        txns.restored_below = restored_below;
         Self::with_state(TxnState {
             txns,
             markers: BTreeMap::new(),
@@ -77,11 +78,6 @@ impl TransactionCoordinator {
     /// Records that a partition of `__transaction_state` may have lost committed records.
     pub fn note_loss(&mut self, partition: u32) {
         self.state.txns.note_loss(partition);
-    }
-
-    /// Records that the producer ids below `next_id` are from a restored backup.
-    pub fn note_restore(&mut self, next_id: i64) {
-        self.state.txns.restored_below = next_id;
     }
 
     /// Completes a marker write, which is retried unless `is_done`.
