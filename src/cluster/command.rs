@@ -211,6 +211,10 @@ pub enum Command {
         started: u64,
         reports: Vec<LogReport>,
         details: Vec<LogDetail>,
+        /// Whether the last process that reported has closed the journal, and no other has opened
+        /// it since (KIP-966). Older releases ignore this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        had_clean_shutdown: bool,
     },
     /// Elects leaders in these sets without waiting longer for log reports from the ELR.
     ElectReported {

@@ -187,13 +187,14 @@ impl Metadata {
                 mark,
                 started,
                 reports,
-            } => self.report_logs(mark, *started, reports, &[]),
+            } => self.report_logs(mark, *started, false, reports, &[]),
             Command::ReportLogDetails {
                 mark,
                 started,
                 reports,
                 details,
-            } => self.report_logs(mark, *started, reports, details),
+                had_clean_shutdown,
+            } => self.report_logs(mark, *started, *had_clean_shutdown, reports, details),
             Command::ElectReported { overdue } => self.elect_reported(overdue),
             Command::ElectByPartition {
                 id,

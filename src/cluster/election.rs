@@ -13,7 +13,8 @@
 //!    complete one, so the position is also recorded after each truncation.
 //!
 //! In a relaxed set a power cut alone can lose committed records. The remaining log is a prefix, so
-//! the comparison finds the complete log. It waits for the whole ELR without a timeout.
+//! the comparison finds the complete log. It waits for the whole ELR without a timeout. The
+//! election counts as clean only if the winner has reported a clean shutdown at each restart.
 //!
 //! An unclean election, which only an operator starts, uses the same reports. Wherever a candidate
 //! may lack committed records, `election_by_partition` compares each partition.
@@ -156,7 +157,9 @@ impl ReplicaSet {
         let leader = leader.filter(|node| is_live(*node))?;
         // Only with its report does a replica show whether its disk was rolled back.
         let is_checked = self.candidates.log_of(leader).is_some();
-        (is_checked || self.nodes.len() == 1).then_some(leader)
+        // A sole replica needs its report only to show a clean shutdown.
+        let needs_report = self.nodes.len() > 1 || self.comparison.without_crash.contains(&leader);
+        (is_checked || !needs_report).then_some(leader)
     }
 
     /// Returns the replicas among which an automatic election compares logs.
@@ -206,9 +209,11 @@ impl ReplicaSet {
     /// Installs `leader` for `epoch`. ELR members with the same log start and end join the ISR with
     /// it, because with a min ISR of one they would otherwise lose their eligibility.
     pub(super) fn install_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) {
-        // A restart may have lost the page cache.
+        // Without a clean shutdown, a restart may have lost the page cache.
+        let was_shut_down = self.comparison.without_crash.contains(&leader)
+            && self.candidates.log_of(leader).is_some();
         let may_have_lost = self.candidates.restarted.contains(&leader)
-            && (self.is_relaxed || is_planted("a restart counts as unclean"));
+            && (self.is_relaxed && !was_shut_down || is_planted("a restart counts as unclean"));
         self.had_unclean_election |= !self.may_lead(leader);
         if !self.may_lead(leader) || may_have_lost {
             self.unclean_epoch = Some(epoch);
@@ -253,6 +258,9 @@ impl ReplicaSet {
         let candidates = &mut self.candidates;
         if has_data && self.eligible.contains(&node) && !candidates.restarted.contains(&node) {
             candidates.restarted.push(node);
+            if self.is_relaxed {
+                self.comparison.without_crash.insert(node);
+            }
         }
     }
 
@@ -295,6 +303,7 @@ impl Metadata {
         &self,
         mark: &FlushMark,
         started: u64,
+        had_clean_shutdown: bool,
         reports: &[LogReport],
         details: &[LogDetail],
     ) -> Result<ChangeKind, Refusal> {
@@ -311,6 +320,9 @@ impl Metadata {
             }
             if is_rolled_back && set.candidates.restarted.contains(&node) {
                 set.mark_suspect(node);
+            }
+            if !had_clean_shutdown || is_planted("a clean shutdown counts as a crash") {
+                set.comparison.without_crash.remove(&node);
             }
             let is_current = |it: &LogReport| it.set == set.id && it.epoch == set.epoch;
             if let Some(index) = reports.iter().position(is_current)

@@ -11,7 +11,7 @@
 //! Replicas send a digest only from `MetadataVersion::LastCopy` on. Without it the sums decide.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,10 @@ pub struct Comparison {
     pub details: Vec<(NodeId, LogDetail)>,
     /// Whether `cluster recover` has filled the ELR, with replicas that may lack committed records.
     pub are_survivors: bool,
+    /// The restarted ELR members of a relaxed set that have reported no unclean shutdown since they
+    /// left the ISR. Empty below `MetadataVersion::FaultModel`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub without_crash: BTreeSet<NodeId>,
 }
 
 /// What a replica reports besides its `LogEnd`, from `MetadataVersion::LastCopy` on.

@@ -146,6 +146,8 @@ impl Metadata {
         };
         let can_compare =
             self.supports(MetadataVersion::Repair) && facts.supports(MetadataVersion::Repair);
+        let tracks_crashes = self.supports(MetadataVersion::FaultModel)
+            && facts.supports(MetadataVersion::FaultModel);
         let sets = self.changed_sets(
             |other| other == node || self.is_live(other),
             |set| {
@@ -156,6 +158,9 @@ impl Metadata {
                 }
                 if is_restart {
                     set.note_restart(node, has_data);
+                }
+                if !tracks_crashes {
+                    set.comparison.without_crash.clear();
                 }
                 if !can_compare {
                     set.skip_comparison();

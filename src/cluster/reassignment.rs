@@ -241,6 +241,7 @@ impl Metadata {
                 && are_same(&set.candidates.restarted, &wanted.candidates.restarted)
                 && are_same(&set.candidates.suspect, &wanted.candidates.suspect)
                 && set.comparison.are_survivors == wanted.comparison.are_survivors
+                && set.comparison.without_crash == wanted.comparison.without_crash
         };
         if let Some(set) = sets.iter_mut().find(|set| is_match(set)) {
             set.unclean_epoch = set.unclean_epoch.max(wanted.unclean_epoch);

@@ -216,6 +216,7 @@ impl ReplicaSet {
         self.eligible.retain(|other| *other != node);
         self.candidates.restarted.retain(|other| *other != node);
         self.candidates.suspect.retain(|other| *other != node);
+        self.comparison.without_crash.remove(&node);
     }
 
     /// Resets a set without partitions: whatever its replicas have lost, it can take new ones.

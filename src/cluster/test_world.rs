@@ -159,6 +159,7 @@ impl World {
             started: group,
             reports: vec![LogReport { set, epoch, end }],
             details: Vec::from_iter(detail),
+            had_clean_shutdown: false,
         });
         assert!(matches!(reported, Ok(_) | Err(Refusal::Unchanged)));
     }

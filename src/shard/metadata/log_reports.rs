@@ -69,6 +69,7 @@ impl MetadataCopy {
                 started,
                 reports,
                 details,
+                had_clean_shutdown: state.started.had_clean_shutdown,
             },
             false => Command::ReportLogs {
                 mark,

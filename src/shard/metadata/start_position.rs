@@ -26,6 +26,9 @@ enum State {
 pub struct StartPosition {
     /// The last write group of the latest incarnation whose report was committed.
     pub group: Sequence,
+    /// Whether that incarnation has closed the journal. The clean shutdown of an unreported one
+    /// does not count, because it would hide an earlier power cut.
+    pub had_clean_shutdown: bool,
     state: State,
 }
 
@@ -39,6 +42,7 @@ impl StartPosition {
         let group = unreported.map_or(journal.superblock_flushed(), |index| Sequence(index / 2));
         let position = Self {
             group,
+            had_clean_shutdown: journal.was_closed() && unreported.is_none(),
             state: State::Unreported,
         };
         if unreported.is_none() {

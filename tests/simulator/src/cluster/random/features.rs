@@ -95,6 +95,8 @@ pub enum Feature {
     Expiry,
     /// A leader that has compacted is deposed by an unclean election: see `operator::deposed`.
     DeposedLeader,
+    /// All replicas of a relaxed partition are shut down: see `operator::clean_stops`.
+    CleanStops,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -142,6 +144,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::MirrorAppends, 33),
     (Feature::Expiry, 50),
     (Feature::DeposedLeader, 20),
+    (Feature::CleanStops, 20),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -192,6 +195,7 @@ impl Feature {
             | Self::ScatteredElection
             | Self::OldDirectory
             | Self::DeposedLeader
+            | Self::CleanStops
             | Self::DeadLeader => nodes >= 3 && is_undamaged,
             Self::ShrinkToTwo => nodes >= 3 && is_undamaged && is_combined,
             // Empty nodes find the survivor only by their lists.

@@ -22,6 +22,7 @@ pub const EVENTS: &[&str] = &[NO_COPY, EXPIRED, COPY_EXPIRED];
 impl Run {
     /// Checks that stops, crashes, network faults and procedures have left no copy. Relaxed topics
     /// and unclean elections can lose records, and an earlier release doubts every restart.
+    /// `operator::clean_stops` checks relaxed topics without crashes.
     pub fn check_nothing_is_set_aside(&mut self) {
         let sim = &mut self.sim;
         if sim.scenario.disk_loss != DiskLoss::None || sim.scenario.has(Feature::LastRelease) {
@@ -81,7 +82,7 @@ impl Run {
 }
 
 impl Sim {
-    fn node_with_copy(&mut self, topic: &Topic) -> Option<usize> {
+    pub fn node_with_copy(&mut self, topic: &Topic) -> Option<usize> {
         (0..self.cluster.nodes).find(|node| {
             let mut partitions = topic.partitions();
             partitions.any(|it| !self.offsets_set_aside(*node, it.stream).is_empty())

@@ -6,6 +6,7 @@
 
 pub mod acks_one;
 pub mod backups;
+pub mod clean_stops;
 pub mod cleanup;
 pub mod commands;
 pub mod coordinator;
@@ -42,6 +43,7 @@ const UNDER_LOAD: &[(Feature, Procedure)] = &[
 /// The procedures that may damage disks or lose partitions of the workload. They come after all
 /// other checks. The last three leave a cluster that the others do not expect.
 const FINAL: &[(Feature, Procedure)] = &[
+    (Feature::CleanStops, Run::shut_down_relaxed_replicas),
     (Feature::CleanupConfigs, Run::change_cleanup_configs),
     (
         Feature::ThrottledMove,
@@ -65,6 +67,7 @@ const FINAL: &[(Feature, Procedure)] = &[
 pub const EVENTS: &[&[&str]] = &[
     acks_one::EVENTS,
     backups::EVENTS,
+    clean_stops::EVENTS,
     cleanup::EVENTS,
     commands::EVENTS,
     coordinator::EVENTS,

@@ -2,6 +2,7 @@
 
 mod acks_one;
 mod backups;
+mod clean_stops;
 mod cleanup;
 mod commands;
 mod coordinator;
