@@ -112,7 +112,7 @@ fn the_unit_has_the_sections_of_a_service_and_starts_what_exists() {
     assert_eq!(names, ["Install", "Service", "Unit"]);
     let service = &sections["Service"];
     assert_eq!(service["LimitNOFILE"], "65536");
-    assert_eq!(service["LimitMEMLOCK"], "8M");
+    assert_eq!(service["LimitMEMLOCK"], "2G");
     let start = service["ExecStart"].split_whitespace().skip(2);
     for flag in start.filter(|word| word.starts_with("--")) {
         assert!(help_of("serve").contains(flag), "serve has no {flag}");
@@ -234,7 +234,7 @@ fn the_limits_are_lines_that_pam_reads_and_enough_for_a_broker() {
     assert_eq!(
         fields,
         [
-            ["thalweg", "-", "memlock", "8192"],
+            ["thalweg", "-", "memlock", "2097152"],
             ["thalweg", "-", "nofile", "65536"]
         ]
     );

@@ -5,7 +5,7 @@
 #
 # At full speed, and with data that outlive the container:
 #
-#   docker run --security-opt seccomp=tuning/seccomp.json --ulimit memlock=8388608 \
+#   docker run --security-opt seccomp=tuning/seccomp.json --ulimit memlock=2147483648 \
 #       --ulimit nofile=65536 -v thalweg-data:/data -p 127.0.0.1:9092:9092 thalweg
 #
 # For two architectures, the second emulated:

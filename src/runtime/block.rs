@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::pool::Pool;
 use super::prefault::{Prefaulter, Reserve, Urgency};
 use super::raw::Raw;
+use super::shared::SharedCounters;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX, RECEIVE_BYTES_MAX};
 
@@ -57,6 +58,7 @@ impl Block {
     }
 
     /// Returns the unfilled part. Call `advance` after writing to it.
+    #[inline]
     pub fn spare(&mut self) -> &mut [u8] {
         let rest = self.memory.capacity - self.filled;
         // SAFETY: the range lies inside the allocation and is initialised (zeroed, or written by an
@@ -68,6 +70,7 @@ impl Block {
     }
 
     /// Counts `count` bytes of `spare` as written.
+    #[inline]
     pub fn advance(&mut self, count: usize) {
         assert!(
             count <= self.memory.capacity - self.filled,
@@ -156,6 +159,7 @@ impl Drop for Memory {
 #[derive(Clone, Default)]
 pub struct BlockPool {
     pool: Arc<Pool>,
+    counters: SharedCounters,
 }
 
 impl BlockPool {
@@ -163,7 +167,18 @@ impl BlockPool {
     pub fn with_keeper(prefaulter: Prefaulter) -> Self {
         Self {
             pool: Arc::new(Pool::with_prefaulter(prefaulter)),
+            counters: SharedCounters::default(),
         }
+    }
+
+    /// Makes this a pool of the process that has these `counters`.
+    pub(crate) fn with_counters(self, counters: SharedCounters) -> Self {
+        Self { counters, ..self }
+    }
+
+    /// Returns the counters that all shards of the process reach through their `Boot::pool`.
+    pub fn counters(&self) -> &SharedCounters {
+        &self.counters
     }
 
     /// Claims up to `max` bytes of prefaulted memory, which the caller may then `take` in addition
@@ -177,11 +192,13 @@ impl BlockPool {
     }
 
     /// Returns whether `is_short` can become true.
+    #[inline]
     pub fn watches_memory(&self) -> bool {
         self.pool.reserve().is_some()
     }
 
     /// Returns true if the host is low on memory, so that caches should shrink.
+    #[inline]
     pub fn is_short(&self) -> bool {
         self.pool.reserve().is_some_and(Reserve::is_short)
     }

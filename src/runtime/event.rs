@@ -235,6 +235,42 @@ pub struct Actions<M> {
 }
 
 impl<M> Actions<M> {
+    /// Returns whether there is an action that most turns do not have. The pattern names every
+    /// field, so that a new one cannot be forgotten.
+    pub(super) fn has_rare(&self) -> bool {
+        let Self {
+            receive: _,
+            send: _,
+            disk: _,
+            mesh: _,
+            wake_at: _,
+            secure,
+            close,
+            reset,
+            finish,
+            detach,
+            attach,
+            errands,
+            chores,
+            logins,
+            dial,
+            bind,
+            open,
+            shut,
+            ask_clock,
+            listen,
+            serves,
+            stop_listening,
+            stopped,
+        } = self;
+        let started = dial.len() + secure.len() + attach.len();
+        let ended = close.len() + reset.len() + finish.len() + detach.len();
+        let tasks = errands.len() + chores.len() + logins.len();
+        let listeners = bind.len() + open.len() + shut.len();
+        let changes_phase = *listen || *serves || *stop_listening || stopped.is_some();
+        started + ended + tasks + listeners > 0 || changes_phase || *ask_clock
+    }
+
     /// Clears the actions for the next turn, keeping the capacity of the frequently used lists.
     pub(super) fn emptied(mut self) -> Self {
         self.receive.clear();

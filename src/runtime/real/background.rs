@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::error::RunError;
 use super::handshake::{Step, StepRunner};
-use super::mesh::{Envelope, Mailbox};
+use super::mesh::{Envelope, Mailbox, ShardMessage};
 use crate::event::{Actions, Errand};
 use crate::system;
 use thalweg_base::ShardId;
@@ -80,11 +80,11 @@ fn run<M>(tasks: Receiver<Task<M>>, mailbox: &Mailbox<M>) {
     let _guard = Guard;
     for task in tasks {
         mailbox.put(match task {
-            Task::Errand(shard, Errand(work)) => Envelope::Message {
+            Task::Errand(shard, Errand(work)) => Envelope::Message(ShardMessage {
                 from: shard,
                 to: shard,
                 message: work(),
-            },
+            }),
             Task::Step(mut step) => {
                 step.run();
                 Envelope::Step(step)

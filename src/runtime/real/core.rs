@@ -10,13 +10,14 @@ use super::dial::Dialler;
 use super::disks::Disks;
 use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
-use super::mesh::{Doorbell, Envelope, Mailbox};
+use super::mesh::{Bundles, Doorbell, Envelope, Mailbox};
 use super::net::Net;
 use super::ring::{Completion, Ring};
 use super::stats::Stats;
 use super::timer::Timer;
 use crate::event::Actions;
 use crate::machine::Machine;
+use crate::shared::SharedCounters;
 use thalweg_base::{ShardId, Ticks};
 
 /// A shard's core, and its index among that core's shards.
@@ -48,17 +49,26 @@ impl<M: Machine> HostedShard<M> {
     }
 }
 
-/// The mailboxes of all cores, and the location of each shard.
+/// The mailboxes of all cores, the location of each shard, and the counters that they share.
 pub(super) struct Mesh<M> {
     pub(super) mailboxes: Vec<Mailbox<M>>,
     pub(super) locations: Vec<(ShardId, ShardLocation)>,
+    pub(super) counters: SharedCounters,
 }
 
 impl<M> Mesh<M> {
     pub(super) fn location_of(&self, shard: ShardId) -> Option<ShardLocation> {
-        let found = self.locations.iter().find(|(id, _)| *id == shard);
-        found.map(|(_, location)| *location)
+        find_by_shard(&self.locations, shard).copied()
     }
+}
+
+/// Returns the value of `shard`. A broker numbers its shards from 0, so it never needs the search.
+#[inline]
+pub(super) fn find_by_shard<T>(values: &[(ShardId, T)], shard: ShardId) -> Option<&T> {
+    let is_wanted = |(id, _): &&(ShardId, T)| *id == shard;
+    let at_index = values.get(usize::from(shard.0)).filter(is_wanted);
+    let (_, value) = at_index.or_else(|| values.iter().find(is_wanted))?;
+    Some(value)
 }
 
 pub(super) struct Core<M: Machine> {
@@ -76,6 +86,7 @@ pub(super) struct Core<M: Machine> {
     pub(super) background: BackgroundThreads<M::Message>,
     pub(super) timer: Timer,
     pub(super) mesh: Arc<Mesh<M::Message>>,
+    pub(super) bundles: Bundles<M::Message>,
     pub(super) envelopes: Receiver<Envelope<M::Message>>,
     pub(super) stats: Arc<Stats>,
     pub(super) idle_poll: IdlePoll,

@@ -130,6 +130,8 @@ pub(super) struct Disks {
     pool: BlockPool,
     in_flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
+    /// The number of operations in `in_flight` that are for a kernel worker.
+    for_workers: usize,
     /// The core's helper thread, once for each shard.
     helpers: Vec<Helper>,
     /// The operations whose file the helper is opening, oldest first.
@@ -158,6 +160,7 @@ impl Disks {
             pool,
             in_flight: Vec::new(),
             free: Vec::new(),
+            for_workers: 0,
             helpers,
             unopened: Vec::new(),
             immediate: VecDeque::new(),
@@ -309,6 +312,7 @@ impl Disks {
             self.in_flight.push(None);
             self.in_flight.len() - 1
         });
+        self.for_workers += usize::from(operation.is_for_worker());
         (slot, self.in_flight[slot].insert(operation))
     }
 
@@ -322,6 +326,7 @@ impl Disks {
         let slot = slot as usize;
         let mut operation = self.in_flight.get_mut(slot)?.take()?;
         self.free.push(slot);
+        self.for_workers -= usize::from(operation.is_for_worker());
         let has_paused = operation.pause.take().is_some();
         // These errors mean that the operation never started, so it is safe to retry.
         match -completion.result {
@@ -356,11 +361,9 @@ impl Disks {
 
     /// Returns the kind of event that an idle core is waiting for.
     pub(super) fn waits_for(&self) -> Wait {
-        let mut in_flight = self.in_flight.iter().flatten().peekable();
-        if in_flight.peek().is_none() {
-            return Wait::Others;
-        }
-        if in_flight.any(InFlight::is_for_worker) {
+        if !self.has_in_flight() {
+            Wait::Others
+        } else if self.for_workers > 0 {
             Wait::Workers
         } else {
             Wait::Device

@@ -70,6 +70,7 @@ impl<M: Machine> Core<M> {
                 self.take_turn(local)?;
             }
         }
+        self.send_bundles();
         Ok(())
     }
 

@@ -4,14 +4,13 @@
 //! here.
 
 use super::core::{Core, HostedShard};
-use super::mesh::Envelope;
+use super::mesh::{Envelope, ShardMessage};
 use super::ring::{Completion, Tag};
 use crate::event::Event;
 use crate::machine::Machine;
 use crate::system;
-use thalweg_base::ShardId;
 
-/// Maximum cross-thread messages received per turn.
+/// Maximum envelopes received per turn.
 const ENVELOPES_MAX: usize = 256;
 
 impl<M: Machine> Core<M> {
@@ -106,7 +105,8 @@ impl<M: Machine> Core<M> {
             };
             any = true;
             match envelope {
-                Envelope::Message { from, to, message } => self.deliver(from, to, message),
+                Envelope::Message(message) => self.deliver(message),
+                Envelope::Bundle(messages) => messages.into_iter().for_each(|it| self.deliver(it)),
                 Envelope::Disk {
                     local,
                     removed,
@@ -150,7 +150,7 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    pub(super) fn deliver(&mut self, from: ShardId, to: ShardId, message: M::Message) {
+    fn deliver(&mut self, ShardMessage { from, to, message }: ShardMessage<M::Message>) {
         if let Some(location) = self.mesh.location_of(to) {
             self.inboxes
                 .put(location.local, Event::Mesh { from, message });

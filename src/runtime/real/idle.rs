@@ -14,13 +14,14 @@ impl<M: Machine> Core<M> {
         if !self.shards.iter().any(|shard| shard.metrics_stale) {
             return None;
         }
-        let now = system::ticks();
+        let now = self.turn_began.unwrap_or_else(system::ticks);
         let mut next = None;
         for shard in self.shards.iter_mut().filter(|shard| shard.metrics_stale) {
             let Some(stats) = self.stats.of(shard.id) else {
                 continue;
             };
             if stats.due_at() <= now {
+                let now = system::ticks();
                 let mut readings = Vec::new();
                 shard.machine.readings(&mut readings);
                 stats.publish(now, readings);
@@ -33,9 +34,10 @@ impl<M: Machine> Core<M> {
     }
 
     pub(super) fn set_timer(&mut self, metrics_at: Option<Ticks>) {
-        let wakes = self.shards.iter().map(|shard| shard.wake_at);
-        let others = [self.acceptor.wake_at(), metrics_at];
-        let next = wakes.chain(others).flatten().min();
+        let mut next = Ticks::earliest([self.acceptor.wake_at(), metrics_at]);
+        for shard in &self.shards {
+            next = Ticks::earliest([next, shard.wake_at]);
+        }
         self.timer.set(&mut self.ring, next);
         // Small replies go out before the core may sleep or gather more.
         self.net.send_small(&mut self.ring, &mut self.inboxes);

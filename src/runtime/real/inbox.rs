@@ -21,6 +21,7 @@ impl<M> Inboxes<M> {
         }
     }
 
+    #[inline]
     pub(super) fn put(&mut self, local: usize, event: Event<M>) {
         self.queues[local].push_back(event);
         self.waiting += 1;

@@ -349,14 +349,14 @@ impl Net {
 
     /// Receives at most once from each ready connection.
     pub(super) fn receive_ready<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
-        let round = self.readable.round();
-        self.receive_in(round, ring, inboxes);
+        if !self.readable.is_empty() {
+            self.receive_in(self.readable.round(), ring, inboxes);
+        }
     }
 
     /// Receives only from connections that expect few bytes. Returns true if there were any.
     pub(super) fn receive_small<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) -> bool {
-        let round = self.readable.small_round();
-        self.receive_in(round, ring, inboxes)
+        !self.readable.is_empty() && self.receive_in(self.readable.small_round(), ring, inboxes)
     }
 
     fn receive_in<M>(
@@ -381,7 +381,6 @@ impl Net {
     }
 
     fn receive_from<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
-        let pool = self.pool.clone();
         let id = self.id_of(number);
         let Some(connection) = find_in(&mut self.slots, number).filter(|it| !it.closed) else {
             return;
@@ -390,7 +389,7 @@ impl Net {
             return;
         };
         let borrowed = pending.into.is_none();
-        let mut block = pending.into.unwrap_or_else(|| pool.take(pending.want));
+        let mut block = pending.into.unwrap_or_else(|| self.pool.take(pending.want));
         let max = if block.is_ready() {
             RECEIVE_BYTES_MAX
         } else {
@@ -434,14 +433,16 @@ impl Net {
 
     /// Sends at most once to each ready connection, up to the round's limit.
     pub(super) fn send_ready<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
-        let round = self.unsent.round();
-        self.send_in(round, ring, inboxes);
+        if !self.unsent.is_empty() {
+            self.send_in(self.unsent.round(), ring, inboxes);
+        }
     }
 
     /// Sends only to connections with few queued bytes.
     pub(super) fn send_small<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
-        let round = self.unsent.small_round();
-        self.send_in(round, ring, inboxes);
+        if !self.unsent.is_empty() {
+            self.send_in(self.unsent.small_round(), ring, inboxes);
+        }
     }
 
     fn send_in<M>(&mut self, mut round: Round, ring: &mut Ring, inboxes: &mut Inboxes<M>) {

@@ -2,39 +2,75 @@
 
 use super::core::Core;
 use super::error::RunError;
-use super::mesh::Envelope;
+use super::mesh::{Envelope, ShardMessage};
 use crate::event::{Actions, Bind, Event};
 use crate::machine::Machine;
 use crate::system;
-use thalweg_base::ShardId;
 
 impl<M: Machine> Core<M> {
     /// Executes and clears `self.actions`.
     pub(super) fn perform(&mut self, local: usize) -> Result<(), RunError> {
-        let mut actions = std::mem::take(&mut self.actions);
-        let opened = actions.open.drain(..);
-        opened.for_each(|it| self.acceptor.open(&mut self.ring, local, it));
-        for listener in actions.shut.drain(..) {
+        if self.actions.has_rare() {
+            return self.perform_all(local);
+        }
+        self.perform_frequent(local);
+        Ok(())
+    }
+
+    /// Sends the messages that this core's shards have for other cores.
+    #[inline]
+    pub(super) fn send_bundles(&mut self) {
+        if self.bundles.is_empty() {
+            return;
+        }
+        let count = self.bundles.send(&self.mesh.mailboxes);
+        if let Some(stats) = self.stats.of(self.shards[0].id) {
+            stats.note_bundles(count);
+        }
+    }
+
+    /// Executes the actions that `Actions::has_rare` leaves out.
+    fn perform_frequent(&mut self, local: usize) {
+        let actions = &mut self.actions;
+        let hosted = &mut self.shards[local];
+        hosted.wake_at = actions.wake_at.take().or(hosted.wake_at);
+        let from = hosted.id;
+        drain(&mut actions.disk, |op| {
+            self.disks.start(&mut self.ring, local, op)
+        });
+        drain(&mut actions.mesh, |(to, message)| {
+            match self.mesh.location_of(to) {
+                Some(at) if at.core == self.number => {
+                    self.inboxes.put(at.local, Event::Mesh { from, message })
+                }
+                Some(at) => self
+                    .bundles
+                    .push(at.core, ShardMessage { from, to, message }),
+                None => thalweg_base::error!(%from, %to, "a message to an unknown shard"),
+            }
+        });
+        drain(&mut actions.send, |send| self.net.send(local, send));
+        drain(&mut actions.receive, |receive| {
+            self.net.receive(&mut self.ring, local, receive)
+        });
+    }
+
+    #[cold]
+    fn perform_all(&mut self, local: usize) -> Result<(), RunError> {
+        for listener in self.actions.open.drain(..) {
+            self.acceptor.open(&mut self.ring, local, listener);
+        }
+        for listener in self.actions.shut.drain(..) {
             self.acceptor.shut(local, listener);
         }
+        self.perform_frequent(local);
+        let mut actions = std::mem::take(&mut self.actions);
         self.bind(local, std::mem::take(&mut actions.bind));
         for dial in actions.dial.drain(..) {
             self.dial(local, dial);
         }
-        for op in actions.disk.drain(..) {
-            self.disks.start(&mut self.ring, local, op);
-        }
-        for (to, message) in actions.mesh.drain(..) {
-            self.post(local, to, message);
-        }
         let shard = self.shards[local].id;
         self.background.submit(shard, &mut actions);
-        for send in actions.send.drain(..) {
-            self.net.send(local, send);
-        }
-        for receive in actions.receive.drain(..) {
-            self.net.receive(&mut self.ring, local, receive);
-        }
         let ring = &mut self.ring;
         for secure in actions.secure.drain(..) {
             self.net.secure(ring, &mut self.inboxes, local, secure);
@@ -57,8 +93,6 @@ impl<M: Machine> Core<M> {
             .update_phase(shard, actions.serves, actions.stop_listening);
         self.query_clock(local, actions.ask_clock);
         self.note_end(local, actions.stopped);
-        let hosted = &mut self.shards[local];
-        hosted.wake_at = actions.wake_at.or(hosted.wake_at);
         self.actions = actions.emptied();
         Ok(())
     }
@@ -97,21 +131,20 @@ impl<M: Machine> Core<M> {
     /// incomplete.
     fn note_end(&mut self, local: usize, stopped: Option<u8>) {
         if stopped.is_some_and(|code| code != 0) {
+            // The last messages of the shard arrive before the request to stop.
+            self.send_bundles();
             let mailboxes = self.mesh.mailboxes.iter();
             mailboxes.for_each(|mailbox| mailbox.put(Envelope::Stop));
         }
         let hosted = &mut self.shards[local];
         hosted.stopped = stopped.or(hosted.stopped);
     }
+}
 
-    fn post(&mut self, local: usize, to: ShardId, message: M::Message) {
-        let from = self.shards[local].id;
-        match self.mesh.location_of(to) {
-            Some(location) if location.core == self.number => self.deliver(from, to, message),
-            Some(location) => {
-                self.mesh.mailboxes[location.core].put(Envelope::Message { from, to, message });
-            }
-            None => thalweg_base::error!(%from, %to, "a message to a shard that is not here"),
-        }
+/// Passes all of `list` to `each`. The check saves the cost of draining an empty list.
+#[inline]
+fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
+    if !list.is_empty() {
+        list.drain(..).for_each(each);
     }
 }

@@ -66,6 +66,7 @@ impl Ready {
     }
 
     /// Returns the round's next connection.
+    #[inline]
     pub(super) fn next(&mut self, round: &mut Round) -> Option<u64> {
         if round.small > 0 {
             round.small -= 1;

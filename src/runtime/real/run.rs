@@ -23,7 +23,7 @@ use super::helper::{Job, start_helper};
 use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
 use super::listen::{ListenSocket, Listeners};
-use super::mesh::{Envelope, Mailbox};
+use super::mesh::{Bundles, Envelope, Mailbox};
 use super::net::Net;
 use super::sender;
 use super::socket_memory::SocketMonitor;
@@ -36,6 +36,7 @@ use crate::event::Actions;
 use crate::machine::{Boot, Machine};
 use crate::prefault::Prefaulter;
 use crate::probe;
+use crate::shared::SharedCounters;
 use crate::system::{self, Errno};
 use thalweg_base::{ShardId, Span};
 
@@ -185,6 +186,7 @@ fn plan<M: Machine>(
     let mesh = Arc::new(Mesh {
         mailboxes: mailboxes.clone(),
         locations,
+        counters: SharedCounters::default(),
     });
     let layout = PortLayout {
         cores,
@@ -351,14 +353,15 @@ where
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
     let pool = BlockPool::with_keeper(plan.prefaulter.clone());
+    let pool = pool.with_counters(plan.mesh.counters.clone());
     let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
     let mut net = net_for(&plan, pool.clone());
     let ring = plan.ring.ring(plan.settings)?;
     net.executor = ring.executor();
+    let homes = plan.shards.iter().map(|(_, home)| home.clone()).collect();
     let mut shards = Vec::new();
-    let mut homes = Vec::new();
     for (id, home) in plan.shards {
-        let mut directory = FileDirectory::over(home.clone(), pool.clone());
+        let mut directory = FileDirectory::over(home, pool.clone());
         let boot = Boot {
             shard: id,
             shards: &all,
@@ -375,7 +378,6 @@ where
         })?;
         // An empty journal reports no progress at all.
         plan.stats.set_boot_progress(id, 1, 1);
-        homes.push(home);
         shards.push(HostedShard::new(id, machine));
     }
     let disks = Disks::new(homes, pool, plan.helper.0);
@@ -395,6 +397,7 @@ where
         disks,
         background: plan.background,
         timer: Timer::new(),
+        bundles: Bundles::new(plan.mesh.mailboxes.len()),
         mesh: plan.mesh,
         envelopes: plan.envelopes,
         stats: plan.stats,

@@ -36,11 +36,14 @@ pub(super) struct Outgoing {
 
 impl Outgoing {
     pub(super) fn push(&mut self, pieces: Vec<Bytes>) {
-        let length = pieces.iter().map(Bytes::len).sum();
-        self.sends.push_back(length);
-        self.bytes += length;
-        let pieces = pieces.into_iter().filter(|piece| !piece.is_empty());
-        self.pieces.extend(pieces);
+        let before = self.bytes;
+        for piece in pieces {
+            if !piece.is_empty() {
+                self.bytes += piece.len();
+                self.pieces.push_back(piece);
+            }
+        }
+        self.sends.push_back(self.bytes - before);
     }
 
     pub(super) fn is_empty(&self) -> bool {

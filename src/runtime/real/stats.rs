@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::core::find_by_shard;
 use super::liveness::Liveness;
 use super::send_stats::SendStats;
 use thalweg_base::activity::Activity;
@@ -25,6 +26,10 @@ static EVENTS: Metric = Metric::counter(
     "thalweg_events_total",
     "Events that the shard's turns have handled.",
 );
+static BUNDLES: Metric = Metric::counter(
+    "thalweg_mesh_bundles_total",
+    "Bundles of messages to other cores, counted at the first shard of the core that sent them.",
+);
 
 /// A shard's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +49,7 @@ const STOPS: u8 = 2;
 pub struct TurnStats {
     turns: [AtomicU64; BUCKET_BOUNDS.len() + 1],
     events: AtomicU64,
+    bundles: AtomicU64,
     busy_ns: AtomicU64,
     longest_ns: AtomicU64,
     sends: Arc<SendStats>,
@@ -59,6 +65,14 @@ pub struct TurnStats {
 impl TurnStats {
     pub(super) fn note_events(&self, count: u64) {
         add(&self.events, count);
+    }
+
+    pub(super) fn note_bundles(&self, count: u64) {
+        add(&self.bundles, count);
+    }
+
+    pub(super) fn bundles(&self) -> u64 {
+        self.bundles.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_turn(&self, took: Span) {
@@ -145,6 +159,7 @@ impl TurnStats {
             Reading::spread(&TURNS, turns),
             Reading::seconds(&LONGEST, self.longest()),
             Reading::whole(&EVENTS, load(&self.events)),
+            Reading::whole(&BUNDLES, self.bundles()),
         ];
         all.extend(self.sends.readings());
         let published = self.readings.lock().unwrap_or_else(|e| e.into_inner());
@@ -322,8 +337,8 @@ impl Stats {
             .unwrap_or_default()
     }
 
+    #[inline]
     pub fn of(&self, shard: ShardId) -> Option<&TurnStats> {
-        let found = self.shards.iter().find(|(id, _)| *id == shard);
-        found.map(|(_, stats)| stats)
+        find_by_shard(&self.shards, shard)
     }
 }

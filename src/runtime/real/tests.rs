@@ -1,5 +1,6 @@
 //! Tests of the real drivers.
 
+mod bundles;
 pub(super) mod conformance;
 mod net;
 mod stats;

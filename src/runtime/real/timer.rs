@@ -26,11 +26,17 @@ impl Timer {
     }
 
     /// Makes sure that the core wakes at `next` at the latest.
+    #[inline]
     pub(super) fn set(&mut self, ring: &mut Ring, next: Option<Ticks>) {
-        let Some(next) = next else { return };
-        if self.armed.iter().any(|armed| armed.at <= next) {
-            return;
+        // Each timeout is earlier than those that were armed before it.
+        if let Some(next) = next
+            && self.armed.last().is_none_or(|armed| next < armed.at)
+        {
+            self.arm(ring, next);
         }
+    }
+
+    fn arm(&mut self, ring: &mut Ring, next: Ticks) {
         self.numbers += 1;
         let until = Deadline::new(next);
         // SAFETY: the box lives until the timeout has fired.

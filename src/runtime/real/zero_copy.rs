@@ -227,6 +227,35 @@ mod tests {
         }
     }
 
+    /// Returns how many sends of 256 KiB a core can have unacknowledged before one is copied.
+    fn sends_without_copy(locked_memory: u64, cores: usize) -> usize {
+        let budget = budget_bytes(Some(locked_memory), cores);
+        let mut sends = ZeroCopy::new(ZeroCopyMode::Auto, budget);
+        while let Some(bytes) = sends.plan(Route::ZeroCopy, 256 << 10, 1) {
+            let send = HeldSend {
+                connection: 7,
+                pieces: Vec::new(),
+                offered_bytes: bytes,
+                sent_bytes: bytes,
+                stats: Arc::default(),
+            };
+            let id = sends.next_id();
+            sends.hold(id, send);
+        }
+        sends.held.len()
+    }
+
+    #[test]
+    fn with_many_shards_the_shipped_limit_of_locked_memory_keeps_sends_zero_copy() {
+        let mut unit = include_str!("../../../tuning/thalweg.service").lines();
+        let limit = unit.find_map(|it| it.strip_prefix("LimitMEMLOCK=")?.strip_suffix('G'));
+        let gib: u64 = limit.expect("a limit in GiB").parse().expect("a number");
+
+        let sends = [1, 8, 32].map(|cores| sends_without_copy(gib << 30, cores));
+
+        assert_eq!(sends, [64; 3]);
+    }
+
     #[test]
     fn the_cores_share_a_quarter_of_the_locked_memory() {
         assert_eq!(budget_bytes(Some(8 << 20), 2), 1 << 20);

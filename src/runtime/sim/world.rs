@@ -18,6 +18,7 @@ use crate::block::BlockPool;
 use crate::disk::Ticket;
 use crate::event::{Actions, Bound, ConnectionId, Dial, Event, ListenerId};
 use crate::machine::{Boot, Machine};
+use crate::shared::SharedCounters;
 use thalweg_base::random::Random;
 use thalweg_base::{IdMap, Now, ShardId, Span, Ticks, WallMs};
 
@@ -300,6 +301,7 @@ impl<M: Machine> World<M> {
         self.core_free_at = vec![self.now; cores];
         let shards: Vec<ShardId> = self.slots.iter().map(|slot| slot.shard).collect();
         let now = self.clocks();
+        let pool = self.pool.clone().with_counters(SharedCounters::default());
         for slot in &mut self.slots {
             let ops_left = dies_at.and_then(|(shard, op)| (shard == slot.shard).then_some(op));
             let mut directory = slot.disk.directory(self.pool.clone(), ops_left);
@@ -309,7 +311,7 @@ impl<M: Machine> World<M> {
                 shard: slot.shard,
                 shards: &shards,
                 directory: &mut directory,
-                pool: self.pool.clone(),
+                pool: pool.clone(),
                 now,
                 seed: self.boot_rng.next_u64(),
                 secret_seed,

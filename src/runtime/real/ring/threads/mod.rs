@@ -83,7 +83,7 @@ impl ThreadRing {
         self.workers.submit();
         // Mark the core asleep before collecting, so that any later completion rings the doorbell.
         self.bell.mark_asleep();
-        self.collect();
+        self.workers.collect(&mut self.completions);
         let next = self.timeouts.iter().map(|(at, _)| *at).min();
         let left = next.map(|at| Duration::from_nanos(at.since(system::ticks()).0));
         if self.completions.is_empty() {
@@ -124,6 +124,9 @@ impl ThreadRing {
 
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
         self.collect();
+        if into.is_empty() && self.completions.len() <= REAP_MAX {
+            return std::mem::swap(into, &mut self.completions);
+        }
         let count = self.completions.len().min(REAP_MAX);
         into.extend(self.completions.drain(..count));
     }

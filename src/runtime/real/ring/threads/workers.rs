@@ -84,6 +84,8 @@ pub(super) struct Workers {
     threads: Vec<JoinHandle<()>>,
     /// Jobs queued in this turn and not yet submitted.
     waiting: Vec<Job>,
+    /// The number of submitted jobs whose completion has not been collected.
+    running: usize,
     completions: Receiver<Completion>,
 }
 
@@ -94,6 +96,7 @@ impl Workers {
             shared: Arc::default(),
             threads: Vec::new(),
             waiting: Vec::new(),
+            running: 0,
             completions,
         };
         for number in 0..WORKERS {
@@ -121,6 +124,7 @@ impl Workers {
             return;
         }
         let count = self.waiting.len();
+        self.running += count;
         let mut queue = self.shared.lock();
         for job in self.waiting.drain(..) {
             match job.transfer.kind {
@@ -135,8 +139,13 @@ impl Workers {
     }
 
     /// Moves the workers' completions to `into`.
-    pub(super) fn collect(&self, into: &mut VecDeque<Completion>) {
-        into.extend(self.completions.try_iter());
+    pub(super) fn collect(&mut self, into: &mut VecDeque<Completion>) {
+        while self.running > 0
+            && let Ok(completion) = self.completions.try_recv()
+        {
+            self.running -= 1;
+            into.push_back(completion);
+        }
     }
 }
 
