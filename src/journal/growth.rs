@@ -14,20 +14,26 @@
 //! floor, but never the reverse.
 //!
 //! Under memory pressure, both shrink to their floors.
+//!
+//! The limit of both together is the shard's `Quota`, which follows what they want. It includes the
+//! floors at all times.
 
+use crate::sharing::cache::Quota;
 use thalweg_base::limits::{
     CACHE_FLOOR_BYTES, CACHE_START_BYTES, COLD_FLOOR_BYTES, READY_BYTES_MAX,
 };
 use thalweg_base::{ByteCount, Span, Ticks};
-use thalweg_runtime::{BlockPool, Urgency};
+use thalweg_runtime::{BlockPool, SharedCounters, Urgency};
 
 /// Caches grow and shrink in steps of this size.
 const STEP: u64 = CACHE_START_BYTES.0;
+/// A share that is smaller than `STEP` is divided into 8 steps, which are not prefaulted.
+const SMALL_SHARE_STEPS: u64 = 8;
 /// A cache grows by 4 times the bytes it evicted, so that it retains most incoming data.
 const GROWTH_FACTOR: u64 = 4;
-/// The interval between shrink steps under memory pressure, which gives 800 MB/s.
+/// The interval between shrink steps, which gives 800 MB/s.
 const SHRINK_INTERVAL: Span = Span::millis(20);
-/// How often an idle shard looks for memory pressure while it has memory to give back.
+/// How often an idle shard with memory to give back checks whether that is needed.
 const PRESSURE_POLL_INTERVAL: Span = Span::millis(100);
 /// How long the tail cache counts as too small after a miss.
 const MISS_WINDOW: Span = Span::seconds(1);
@@ -45,6 +51,8 @@ pub(super) struct Demand {
     pub cold_full: bool,
     /// Bytes read from disk again after the cold cache had evicted them.
     pub cold_reread: u64,
+    /// Bytes of the budget that hold no records (`Memory::borrowed`).
+    pub borrowed: u64,
 }
 
 /// The memory budget of one cache.
@@ -52,6 +60,7 @@ pub(super) struct Demand {
 struct Budget {
     limit: u64,
     floor: u64,
+    step: u64,
     /// Bytes of growth requested but not yet granted.
     pending: u64,
 }
@@ -59,12 +68,27 @@ struct Budget {
 impl Budget {
     fn request(&mut self, evicted: u64) {
         let more = evicted.saturating_mul(GROWTH_FACTOR);
-        self.pending = self.pending.saturating_add(more).min(READY_BYTES_MAX.0);
+        let pending_max = READY_BYTES_MAX.0 / STEP * self.step;
+        self.pending = self.pending.saturating_add(more).min(pending_max);
     }
 
     /// Requests enough growth to raise the limit to `bytes`.
     fn request_up_to(&mut self, bytes: u64) {
         self.pending = self.pending.max(bytes.saturating_sub(self.limit));
+    }
+
+    fn wants_step(&self) -> bool {
+        self.pending >= self.step
+    }
+
+    /// Returns the part of the quota that the cache occupies.
+    fn reserved(&self) -> u64 {
+        self.limit.max(self.floor)
+    }
+
+    /// Returns the part of the quota that the cache needs for its pending growth.
+    fn wanted(&self) -> u64 {
+        (self.limit + self.pending).max(self.floor)
     }
 
     fn is_below_floor(&self) -> bool {
@@ -78,8 +102,8 @@ impl Budget {
     /// Returns the largest grant that this cache may take. While `other` waits to reach its floor,
     /// that is one step, or what this cache needs to reach its own floor.
     fn grant_max(&self, other: &Self) -> u64 {
-        if other.is_below_floor() && other.pending >= STEP {
-            self.floor.saturating_sub(self.limit).max(STEP)
+        if other.is_below_floor() && other.wants_step() {
+            self.floor.saturating_sub(self.limit).max(self.step)
         } else {
             u64::MAX
         }
@@ -88,10 +112,14 @@ impl Budget {
     /// Raises the limit by pre-faulted memory from the pool. Returns whether any was granted.
     fn take(&mut self, pool: &BlockPool, available: u64, haste: Urgency) -> bool {
         let wanted = self.pending.min(available);
-        if wanted < STEP {
+        if wanted < self.step {
             return false;
         }
-        let granted = pool.claim(ByteCount(wanted), haste).0;
+        let granted = if self.step < STEP {
+            wanted
+        } else {
+            pool.claim(ByteCount(wanted), haste).0
+        };
         self.limit += granted;
         self.pending -= granted;
         granted > 0
@@ -103,7 +131,7 @@ impl Budget {
 pub(super) struct Growth {
     tail: Budget,
     cold: Budget,
-    max: u64,
+    quota: Quota,
     /// The time until which the tail cache counts as too small.
     missed_until: Ticks,
     /// Whether the tail cache grows even without misses.
@@ -119,17 +147,41 @@ pub(super) struct Growth {
 impl Growth {
     /// Creates budgets for caches that may use `max` bytes in total.
     pub fn new(now: Ticks, max: ByteCount, pool: BlockPool) -> Self {
-        let cold = max.0 / 8;
-        let tail = max.0 - cold;
-        let part = |start: u64, floor: u64, max: u64| Budget {
-            limit: start.min(max),
-            floor: floor.min(max),
-            pending: 0,
+        Self::with(now, max, STEP, &SharedCounters::default(), pool)
+    }
+
+    /// Creates budgets for caches that add `share` to the memory of all shards of the process.
+    pub fn shared(now: Ticks, share: ByteCount, pool: BlockPool) -> Self {
+        let step = if share.0 < STEP {
+            (share.0 / SMALL_SHARE_STEPS).max(1)
+        } else {
+            STEP
         };
+        Self::with(now, share, step, pool.counters(), pool.clone())
+    }
+
+    fn with(
+        now: Ticks,
+        share: ByteCount,
+        step: u64,
+        counters: &SharedCounters,
+        pool: BlockPool,
+    ) -> Self {
+        let part = |floor: ByteCount, max: u64| {
+            let floor = (floor.0 / STEP * step).min(max);
+            Budget {
+                limit: CACHE_START_BYTES.0.min(floor),
+                floor,
+                step,
+                pending: 0,
+            }
+        };
+        let tail = part(CACHE_FLOOR_BYTES, share.0 - share.0 / 8);
+        let cold = part(COLD_FLOOR_BYTES, share.0 / 8);
         Self {
-            tail: part(CACHE_START_BYTES.0, CACHE_FLOOR_BYTES.0, tail),
-            cold: part(CACHE_START_BYTES.0, COLD_FLOOR_BYTES.0, cold),
-            max: max.0,
+            tail,
+            cold,
+            quota: Quota::new(counters, share.0, tail.floor + cold.floor),
             missed_until: now,
             keeps_unread: false,
             shrink_at: now,
@@ -160,13 +212,22 @@ impl Growth {
         self.cold.limit
     }
 
+    /// Returns whether the caches hold memory of other shards' shares.
+    pub fn is_borrowing(&self) -> bool {
+        self.quota.is_borrowing()
+    }
+
     pub fn pool(&self) -> &BlockPool {
         &self.pool
     }
 
     /// Returns when `update` is due, if a cache is above its floor. Nothing else wakes an idle
-    /// shard when memory gets low.
+    /// shard when memory gets low, or when another shard wants its share back.
+    #[inline]
     pub fn wake_at(&self) -> Option<Ticks> {
+        if self.quota.is_exceeded() {
+            return Some(self.shrink_at);
+        }
         let has_excess = self.tail.excess() + self.cold.excess() > 0;
         (has_excess && self.pool.watches_memory()).then(|| match self.pool.is_short() {
             true => self.shrink_at,
@@ -181,7 +242,7 @@ impl Growth {
         } else {
             &mut self.cold
         };
-        part.limit -= part.excess().min(STEP);
+        part.limit -= part.excess().min(part.step);
         (self.tail.pending, self.cold.pending) = (0, 0);
         self.shrink_at = now + SHRINK_INTERVAL;
     }
@@ -190,12 +251,28 @@ impl Growth {
     #[inline]
     pub fn update(&mut self, now: Ticks, demand: Demand) {
         self.updated_at = now;
-        if self.pool.is_short() {
+        let is_short = self.pool.is_short();
+        if !is_short {
+            self.request(now, demand);
+        }
+        // Whole steps keep most turns from changing the counters that the shards share.
+        let wanted = self.tail.wanted() + self.cold.wanted() + demand.borrowed;
+        let wanted = wanted.next_multiple_of(self.tail.step);
+        // The caller has evicted down to the limits since the last call.
+        self.quota
+            .update(wanted, self.tail.limit + self.cold.reserved());
+        if is_short || self.quota.is_exceeded() {
             if now >= self.shrink_at {
                 self.shrink(now);
             }
-            return;
+        } else if self.tail.wants_step() || self.cold.wants_step() {
+            self.take_from_cold();
+            self.grant(now < self.missed_until);
         }
+    }
+
+    #[inline]
+    fn request(&mut self, now: Ticks, demand: Demand) {
         if demand.tail_missed {
             self.missed_until = now + MISS_WINDOW;
         }
@@ -210,19 +287,15 @@ impl Growth {
         if demand.cold_full {
             self.cold.request_up_to(self.cold.floor);
         }
-        self.cold.request(demand.cold_reread);
-        // In most turns neither cache needs a whole step.
-        if self.tail.pending < STEP && self.cold.pending < STEP {
-            return;
+        if demand.cold_reread > 0 {
+            self.cold.request(demand.cold_reread);
         }
-        self.take_from_cold();
-        self.grant(now < self.missed_until);
     }
 
     /// Moves the cold cache's budget above its floor to the tail cache if no other is left.
     fn take_from_cold(&mut self) {
         let spare = self.cold.excess();
-        if self.tail_available() < STEP && self.tail.pending >= STEP && spare > 0 {
+        if self.tail_available() < self.tail.step && self.tail.wants_step() && spare > 0 {
             let moved = self.tail.pending.min(spare);
             self.cold.limit -= moved;
             self.tail.limit += moved;
@@ -232,8 +305,9 @@ impl Growth {
 
     /// Returns how much the tail cache may still grow. The cold cache's floor is always reserved.
     fn tail_available(&self) -> u64 {
-        let cold = self.cold.limit.max(self.cold.floor);
-        self.max.saturating_sub(self.tail.limit + cold)
+        self.quota
+            .bytes()
+            .saturating_sub(self.tail.limit + self.cold.reserved())
     }
 
     /// Grants memory to the caches alternately, so that neither starves. A cache below its floor
@@ -263,7 +337,10 @@ impl Growth {
     }
 
     fn grant_cold(&mut self) {
-        let available = self.max - self.tail.limit - self.cold.limit;
+        let available = self
+            .quota
+            .bytes()
+            .saturating_sub(self.tail.limit + self.cold.limit);
         let available = available.min(self.cold.grant_max(&self.tail));
         if self.cold.take(&self.pool, available, Urgency::Quick) {
             self.was_cold = true;

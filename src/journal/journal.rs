@@ -17,14 +17,14 @@ use thalweg_base::limits::STAGED_BYTES_MAX;
 use thalweg_base::{Now, Ticks};
 use thalweg_runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace, FileId};
 
-use super::damage::{Damage, LostRange};
+use super::damage::Damage;
 use super::entry::{Entry, Index, Placed, Sequence, Slice, StreamId};
 use super::error::JournalError;
 use super::growth::Growth;
 use super::memory::Memory;
 use super::requests::{
-    ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, ScrubSettings, SearchRequest,
-    Settings, Snapshots, SortSettings,
+    ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, SearchRequest, Settings, Snapshots,
+    SortSettings,
 };
 use super::scrub::Scrub;
 use super::tickets::Tickets;
@@ -210,9 +210,18 @@ impl Journal {
         self.writer.tune(groups_in_flight, writes_durable);
     }
 
-    /// Sets how many shards, including this one, share the device's operations per second.
-    pub fn share_device(&mut self, shards: usize) {
+    /// Shares the operations per second and the background I/O of a device among its `shards`,
+    /// which all pass the same number as `device`. Call before the first turn.
+    pub fn share_device(&mut self, device: usize, shards: usize) {
         self.writer.pacer.shards = shards as u64;
+        self.writer.scheduler.share_device(device);
+    }
+
+    /// Lets the shards of the process use what the others leave of `Settings::cache_bytes`. Call
+    /// once, directly after `open`.
+    pub fn share_cache(&mut self) {
+        let share = self.writer.settings.cache_bytes;
+        self.memory.growth = Growth::shared(self.writer.now, share, self.writer.pool.clone());
     }
 
     /// Lets the cache grow to its limit with entries that no reader has requested yet.
@@ -396,6 +405,13 @@ impl Journal {
             if self.scrub.is_active {
                 self.scrub.step(writer, reads);
             }
+            if self.scrub.scan.is_active() {
+                self.scrub.count_stored(&mut writer.catalog);
+            }
+            if self.sorter.is_surveying() {
+                self.sorter
+                    .continue_survey(&self.cleaner.exempt_segments, writer);
+            }
             self.memory.limit_open_index(writer);
         }
         if self.sorter.is_active() {
@@ -408,8 +424,7 @@ impl Journal {
         );
         if !writer.is_running() {
             writer.submit_reads(disk);
-            reads.shrink(writer.settings.index_cache_bytes.0);
-            return;
+            return self.memory.shrink_stopped(now, writer, reads);
         }
         if !writer.is_closing() {
             if let Some(relaxed) = &mut writer.relaxed {
@@ -430,20 +445,6 @@ impl Journal {
         writer.write_zeroes(tickets, disk);
     }
 
-    /// Grants the scrub its read budget for the time since the last call; call every few seconds.
-    /// Returns the ranges found unreadable since then, which `take_lost` also reports.
-    pub fn scrub(&mut self, settings: ScrubSettings, now: Now) -> Vec<LostRange> {
-        self.scrub.tick(&self.writer.catalog, settings, now);
-        std::mem::take(&mut self.reads.lost_in_scrub)
-    }
-
-    /// Requests an immediate scrub of `streams`. Poll until it returns true, which it does once,
-    /// after all their entries were read from the device and `take_lost` has reported the damaged
-    /// ones.
-    pub fn scrub_now(&mut self, streams: &[StreamId]) -> bool {
-        self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.catalog, streams)
-    }
-
     /// Selects the sealed segments to sort by stream; call every few seconds.
     pub fn sort(&mut self, settings: SortSettings, now: Now) {
         self.writer.now = now.ticks;
@@ -460,6 +461,10 @@ impl Journal {
 
     /// Handles the completion of one of this journal's disk operations.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
+        // All reads go through the scheduler.
+        if self.writer.scheduler.is_idle() && !self.sorter.is_busy() {
+            return self.writer.completed(now, done);
+        }
         let Some(done) = self.writer.scheduler.completed(done) else {
             return;
         };
@@ -489,7 +494,9 @@ impl Journal {
     /// Returns whether background work is ready, so the next turn should run without waiting.
     pub fn rewrites_on(&self) -> bool {
         let is_cleaning = self.cleaner.wants_turn(&self.writer) || self.sorter.wants_turn;
-        (is_cleaning || self.recount.wants_turn(&self.reads))
+        let is_scanning =
+            self.cleaner.is_scanning() || self.sorter.is_surveying() || self.scrub.scan.is_active();
+        (is_cleaning || is_scanning || self.recount.wants_turn(&self.reads))
             && self.writer.is_running()
             && !self.writer.is_closing()
     }
@@ -497,8 +504,9 @@ impl Journal {
     /// Returns when `end_turn` must next run even without events, for example to flush relaxed
     /// entries or to write the seal after the last group.
     pub fn wake_at(&self) -> Option<Ticks> {
+        let reads = self.writer.scheduler.wake_at(self.writer.now);
         if self.writer.failure().is_some() {
-            return None;
+            return reads;
         }
         // A closing journal no longer manages files or memory.
         let [files, memory] = if self.writer.is_closing() {
@@ -507,7 +515,7 @@ impl Journal {
             let files = self.writer.files.wake_at(self.writer.horizon());
             [files, self.memory.wake_at()]
         };
-        Ticks::earliest([files, memory, self.writer.wake_at()])
+        Ticks::earliest([reads, files, memory, self.writer.wake_at()])
     }
 
     /// Starts shutdown: writes, flushes and seals everything staged, then records a clean stop.

@@ -7,7 +7,8 @@
 //! `write` appends entries in groups to the segment files that `files` prepares. `index` tracks
 //! where each entry is, and `read` serves reads from it. `recovery` rebuilds the index at startup,
 //! `sorting` orders sealed segments by stream, `cleaning` reclaims space, `scheduler` shares the
-//! device among them, and `format` defines the on-disk layout.
+//! device among them, and `format` defines the on-disk layout. `sharing` divides the cache and the
+//! device among the shards.
 //!
 //! Invariant: `flushed <= written <= staged`.
 //! Start reading at `entry`, then `Journal::stage` and `Journal::end_turn`. A batch is flushed by
@@ -39,6 +40,7 @@ mod tickets;
 
 mod format;
 mod index;
+mod sharing;
 
 mod files;
 mod write;

@@ -40,29 +40,44 @@ impl Memory {
 
     /// Evicts the oldest groups, indexes and pages that exceed their limits. The open segment's
     /// index, the ranges being read and the `sorter_bytes` are charged to the tail cache.
+    #[inline(always)]
     pub fn shrink(&mut self, now: Now, sorter_bytes: u64, writer: &mut Writer, reads: &mut Reads) {
         let (cold_full, cold_reread) = reads.windows.take_demand();
+        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes;
         let demand = Demand {
             tail_evicted: self.evicted,
             tail_missed: std::mem::take(&mut reads.tail_missed),
             tail_indexes: writer.catalog.index_bytes,
             cold_full,
             cold_reread,
+            borrowed: self.borrowed,
         };
         self.growth.update(now.ticks, demand);
         reads.windows.set_limit(self.growth.cold());
         let chunk_bytes = writer.settings.chunk_bytes;
         writer.cache.pack(self.growth.pool(), chunk_bytes);
-        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes;
         self.evict_groups(writer);
         reads.shrink(writer.settings.index_cache_bytes.0);
         self.evict_indexes(writer);
     }
 
+    /// Like `shrink`, for a journal that no longer writes. Its tail cache stays as it is, unless it
+    /// holds memory that other shards may want back.
+    #[cold]
+    pub fn shrink_stopped(&mut self, now: Now, writer: &mut Writer, reads: &mut Reads) {
+        if self.growth.is_borrowing() {
+            self.shrink(now, 0, writer, reads);
+        }
+        reads.shrink(writer.settings.index_cache_bytes.0);
+    }
+
     fn evict_groups(&mut self, writer: &mut Writer) {
+        self.evicted = 0;
+        if writer.cache.bytes() + writer.catalog.index_bytes + self.borrowed <= self.growth.tail() {
+            return;
+        }
         let limit = self.growth.tail_without(self.borrowed);
         let unwritten = writer.unwritten_from();
-        self.evicted = 0;
         while writer.cache.bytes() + writer.catalog.index_bytes > limit {
             let (before, oldest) = (writer.cache.bytes(), writer.cache.oldest());
             if !writer.cache.pop_before(unwritten) {

@@ -89,6 +89,14 @@ static BORROWED: Metric = Metric::gauge(
     "thalweg_cache_borrowed_bytes",
     "Memory of the cache's budget that is used by segment indexes, disk reads and the sorter.",
 );
+static CACHE_LIMIT: Metric = Metric::gauge(
+    "thalweg_cache_limit_bytes",
+    "The size to which the shard's caches have grown, including memory that other shards leave.",
+);
+static BACKGROUND_WAITS: Metric = Metric::counter(
+    "thalweg_journal_background_waits_total",
+    "Reads and background writes that have waited for those of other shards on the same disk.",
+);
 static SCRUBBED: Metric = Metric::counter(
     "thalweg_scrub_bytes_total",
     "Stored bytes that the scrub has read and checked.",
@@ -144,6 +152,11 @@ impl Journal {
         whole(&MISSES, self.reads.misses);
         whole(&CACHE, self.writer.cache.bytes());
         whole(&COLD, self.reads.windows.bytes());
+        whole(
+            &CACHE_LIMIT,
+            self.memory.growth.tail() + self.memory.growth.cold(),
+        );
+        whole(&BACKGROUND_WAITS, self.writer.scheduler.waits);
         whole(&SEGMENTS, self.writer.catalog.segments.len() as u64);
         whole(&SORTED, self.sorter.counts.segments);
         whole(&SORT_DUE, self.sorter.counts.due_bytes);

@@ -8,14 +8,17 @@
 use crate::format::group::{Kind, Row};
 use crate::index::parts::Part;
 use crate::index::unfold::FoldId;
-use thalweg_base::ByteCount;
 use thalweg_base::crc::crc32c;
+use thalweg_base::{ByteCount, Now};
 
 use super::damage::LostRange;
 use super::entry::{Index, Placed, Slice, StreamId};
 use super::error::JournalError;
 use super::journal::Journal;
-use super::requests::{READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
+use super::requests::{
+    READ_BACK, RECHECK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, ScrubSettings, Snapshots,
+    VERIFY,
+};
 use super::scrub::{ScrubRange, Scrubbed};
 
 /// The maximum number of rows that one `read_rows` returns.
@@ -39,22 +42,33 @@ impl Journal {
     /// Reads the entry at `from` from the device, even if it is cached. The read has the token
     /// `VERIFY`; otherwise as `read`.
     pub fn verify(&mut self, stream: StreamId, from: Index) -> Option<ReadDone> {
+        self.verify_as(VERIFY, stream, from)
+    }
+
+    fn verify_as(&mut self, token: ReadToken, stream: StreamId, from: Index) -> Option<ReadDone> {
         self.reads.unwritten_from = self.writer.unwritten_from();
-        self.read(ReadRequest {
-            token: VERIFY,
-            stream,
-            from,
-            until: Index(i64::MAX),
-            bytes_max: ByteCount(0),
-            first_whole: true,
-            entries_max: 1,
-        })
+        let view = &mut self.writer.read_view();
+        self.reads.verify_entry(view, token, stream, from)
     }
 
     /// Like `verify`, for the next entries of a range, and with the token `READ_BACK`.
     pub fn read_back(&mut self, range: ScrubRange) -> Option<ReadDone> {
         self.reads.unwritten_from = self.writer.unwritten_from();
         self.read(range.read_request(READ_BACK, u64::MAX))
+    }
+
+    /// Grants the scrub its read budget for the time since the last call; call every few seconds.
+    /// Returns the ranges found unreadable since then, which `take_lost` also reports.
+    pub fn scrub(&mut self, settings: ScrubSettings, now: Now) -> Vec<LostRange> {
+        self.scrub.tick(&mut self.writer.catalog, settings, now);
+        std::mem::take(&mut self.reads.lost_in_scrub)
+    }
+
+    /// Requests an immediate scrub of `streams`. Poll until it returns true, which it does once,
+    /// after all their entries were read from the device and `take_lost` has reported the damaged
+    /// ones.
+    pub fn scrub_now(&mut self, streams: &[StreamId]) -> bool {
+        self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.catalog, streams)
     }
 
     /// Starts to scrub `ranges` in order, until the device has read about `bytes_max`.
@@ -127,9 +141,7 @@ impl Journal {
     fn recheck_if_sorted(&mut self, stream: StreamId, from: Index) {
         let segment = self.writer.catalog.segment_at(stream, from);
         if segment.is_some_and(|segment| segment.sorted.is_some()) {
-            self.reads.unwritten_from = self.writer.unwritten_from();
-            self.reads
-                .recheck(&mut self.writer.read_view(), stream, from);
+            self.verify_as(RECHECK, stream, from);
         }
     }
 

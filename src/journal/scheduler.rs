@@ -6,21 +6,20 @@
 //! lagging consumers, catch-up, moves, cleaning and the scrub, and sorting, footers and zeroes.
 //!
 //! The limit rises to the bytes of the groups in flight. So producers that saturate the device
-//! cannot starve a follower that catches up, or the cleaner that frees their space. A journal
-//! without recent groups has no limit.
+//! cannot starve a follower that catches up, or the cleaner that frees their space. The groups of
+//! all shards on the device count, and `DeviceBudget` limits those shards together.
 //!
 //! The driver prepares and removes files in small steps. Writes of cleaning and catch-up
 //! are rows of write groups, so they are limited before they are staged.
 
 use std::collections::VecDeque;
 
-use thalweg_base::limits::{BACKGROUND_BYTES_MAX, BACKGROUND_LIMIT_SPAN};
+use crate::sharing::device::{COST_MIN, DeviceBudget, QueuePosition};
+use thalweg_base::limits::BACKGROUND_BYTES_MAX;
 use thalweg_base::{ByteCount, IdMap, Position, Ticks};
-use thalweg_runtime::{Block, BlockPool, DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
-
-/// A smaller operation takes about as long as one of this size. So 16 of them may be in flight,
-/// which a device with a high latency needs for its throughput.
-const COST_MIN: u64 = BACKGROUND_BYTES_MAX.0 / 16;
+use thalweg_runtime::{
+    Block, BlockPool, DiskDone, DiskError, DiskOp, DiskOutput, FileId, SharedCounters, Ticket,
+};
 
 /// A read, of which some steps may be done.
 pub struct Read {
@@ -51,8 +50,11 @@ pub struct Scheduler {
     in_flight: IdMap<Ticket, InFlight>,
     /// The sum of the costs of `in_flight`.
     cost: u64,
-    /// The time until which background I/O is limited.
-    limited_until: Ticks,
+    pub device: DeviceBudget,
+    /// The operation that waits in the device's queue. It counts as in flight.
+    waiting: Option<(DiskOp, QueuePosition)>,
+    /// The number of operations that had to wait there.
+    pub waits: u64,
     pool: BlockPool,
 }
 
@@ -67,6 +69,10 @@ impl Read {
         }
     }
 
+    fn left_bytes(&self) -> u64 {
+        self.length - self.done_bytes()
+    }
+
     fn done_bytes(&self) -> u64 {
         self.done.as_ref().map_or(0, |block| block.filled() as u64)
     }
@@ -78,14 +84,24 @@ impl Scheduler {
             queue: VecDeque::new(),
             in_flight: IdMap::default(),
             cost: 0,
-            limited_until: Ticks(0),
+            device: DeviceBudget::new(&SharedCounters::default(), 0),
+            waiting: None,
+            waits: 0,
             pool,
         }
     }
 
-    /// Records that a write group was submitted.
-    pub fn on_group(&mut self, now: Ticks) {
-        self.limited_until = now + BACKGROUND_LIMIT_SPAN;
+    /// Shares one budget with the other shards of the process that name this `device`.
+    pub fn share_device(&mut self, device: usize) {
+        assert!(self.is_idle(), "operations count against the old budget");
+        self.device = DeviceBudget::new(self.pool.counters(), device);
+    }
+
+    /// Returns when `submit_reads` must follow its call at `now`, even without a completion.
+    #[inline]
+    pub fn wake_at(&self, now: Ticks) -> Option<Ticks> {
+        let (_, position) = self.waiting.as_ref()?;
+        Some(position.next_poll(now))
     }
 
     /// Queues a read until the next `submit_reads`.
@@ -99,7 +115,7 @@ impl Scheduler {
     }
 
     pub fn has_queued(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || self.waiting.is_some()
     }
 
     /// Returns whether no background operation is queued or in flight.
@@ -110,55 +126,68 @@ impl Scheduler {
     /// Submits a background write or flush at once, and makes reads wait for it. These writes are
     /// never queued: checkpoints wait for footers, and write groups wait for overlapping zeroes.
     pub fn submit_write(&mut self, op: DiskOp, disk: &mut Vec<DiskOp>) {
-        let bytes = match &op {
-            DiskOp::Write { data, .. } => data.len() as u64,
-            _ => 0,
-        };
-        self.submit(op, bytes, None, disk);
+        let cost = self.track(&op, None);
+        self.device.skip_queue(cost);
+        disk.push(op);
     }
 
-    /// Submits the queued operations that fit beside `group_bytes` of write groups in flight. If
-    /// one stays queued, another operation is in flight, whose completion brings the next call.
-    pub fn submit_reads(&mut self, now: Ticks, group_bytes: u64, disk: &mut Vec<DiskOp>) {
-        let step = BACKGROUND_BYTES_MAX.0;
-        let limit = match now < self.limited_until {
-            true => group_bytes.max(step),
-            false => u64::MAX,
-        };
-        while let Some(queued) = self.queue.pop_front() {
-            let free = limit.saturating_sub(self.cost);
-            let read = match queued {
-                Queued::Read(read) => read,
-                Queued::Write(op) if step <= free => {
-                    self.submit_write(op, disk);
-                    continue;
-                }
-                Queued::Write(_) => return self.queue.push_front(queued),
-            };
-            let done = read.done_bytes();
-            let bytes = match read.length - done {
-                left if left.max(COST_MIN) <= free => left,
-                _ if step <= free => free / step * step,
-                _ => return self.queue.push_front(Queued::Read(read)),
-            };
-            let op = DiskOp::Read {
-                ticket: read.ticket,
-                file: read.file,
-                at: Position(read.at.0 + done),
-                length: ByteCount(bytes),
-            };
-            let step_of = (bytes < read.length).then_some(read);
-            self.submit(op, bytes, step_of, disk);
+    /// Submits the queued operations that the limits allow. If one stays queued, a completion or
+    /// `wake_at` brings the next call.
+    pub fn submit_reads(&mut self, now: Ticks, disk: &mut Vec<DiskOp>) {
+        let admitted = self
+            .waiting
+            .take_if(|(_, position)| self.device.admits(now, *position));
+        disk.extend(admitted.map(|(op, _)| op));
+        let limit = self.device.shard_limit(now);
+        while self.waiting.is_none()
+            && let Some((op, step_of)) = self.next_within(limit.saturating_sub(self.cost))
+        {
+            let cost = self.track(&op, step_of);
+            let position = self.device.enqueue(now, cost);
+            if self.device.admits(now, position) {
+                disk.push(op);
+            } else {
+                self.waiting = Some((op, position));
+                self.waits += 1;
+            }
         }
     }
 
-    fn submit(&mut self, op: DiskOp, bytes: u64, step_of: Option<Read>, disk: &mut Vec<DiskOp>) {
-        self.cost += bytes.max(COST_MIN);
+    /// Takes the next operation if it fits into `free` bytes, or else a step of it with its read.
+    fn next_within(&mut self, free: u64) -> Option<(DiskOp, Option<Read>)> {
+        let step = BACKGROUND_BYTES_MAX.0;
+        let bytes = match self.queue.front()? {
+            Queued::Read(read) if read.left_bytes().max(COST_MIN) <= free => read.left_bytes(),
+            _ if step <= free => free / step * step,
+            _ => return None,
+        };
+        let read = match self.queue.pop_front()? {
+            Queued::Read(read) => read,
+            Queued::Write(op) => return Some((op, None)),
+        };
+        let op = DiskOp::Read {
+            ticket: read.ticket,
+            file: read.file,
+            at: Position(read.at.0 + read.done_bytes()),
+            length: ByteCount(bytes),
+        };
+        Some((op, (bytes < read.length).then_some(read)))
+    }
+
+    /// Counts an operation as in flight, and returns its cost.
+    fn track(&mut self, op: &DiskOp, step_of: Option<Read>) -> u64 {
+        let bytes = match op {
+            DiskOp::Write { data, .. } => data.len() as u64,
+            DiskOp::Read { length, .. } => length.0,
+            _ => 0,
+        };
         let earlier = self
             .in_flight
             .insert(op.ticket(), InFlight { bytes, step_of });
         assert!(earlier.is_none(), "{:?} is in flight twice", op.ticket());
-        disk.push(op);
+        let cost = bytes.max(COST_MIN);
+        self.cost += cost;
+        cost
     }
 
     /// Handles the completion of any operation. Returns it for its owner, or `None` if it was a
@@ -169,6 +198,7 @@ impl Scheduler {
             return Some(done);
         };
         self.cost -= bytes.max(COST_MIN);
+        self.device.release(bytes.max(COST_MIN));
         let DiskDone { ticket, result } = done;
         let result = match (step_of, result) {
             (Some(read), Ok(DiskOutput::Read(step))) => {

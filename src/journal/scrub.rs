@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::cleaning::cleaner::weight;
 use crate::index::catalog::Catalog;
+use crate::index::scan::SegmentScan;
 use crate::read::plan::Query;
 use crate::read::reads::Reads;
 use crate::write::writer::Writer;
@@ -133,6 +134,10 @@ pub struct Scrub {
     pub is_active: bool,
     /// The purpose of the read in flight, if any.
     reading: Option<Purpose>,
+    /// The scan that adds up the stored bytes, its sum so far, and the sum of the last whole one.
+    pub scan: SegmentScan,
+    counted_bytes: u64,
+    stored_bytes: Option<u64>,
     last_tick: Option<Ticks>,
     /// Stored bytes by which the scrub is behind its schedule.
     due_bytes: f64,
@@ -184,7 +189,7 @@ impl Scrub {
     }
 
     /// Grants the budgets for the time since the last tick.
-    pub fn tick(&mut self, catalog: &Catalog, settings: ScrubSettings, now: Now) {
+    pub fn tick(&mut self, catalog: &mut Catalog, settings: ScrubSettings, now: Now) {
         if self.was_idle {
             self.finished.clear();
         }
@@ -195,11 +200,10 @@ impl Scrub {
             return;
         }
         let elapsed = now.ticks.since(last).0;
-        let stored = catalog
-            .segments
-            .values()
-            .map(|it| it.live_bytes)
-            .sum::<u64>() as f64;
+        self.count_stored(catalog);
+        let Some(stored) = self.stored_bytes.map(|bytes| bytes as f64) else {
+            return;
+        };
         let share = elapsed as f64 / settings.interval.0 as f64;
         self.due_bytes = (self.due_bytes + stored * share).min(stored);
         let seconds = elapsed.min(BURST_MAX.0) as f64 / Span::seconds(1).0 as f64;
@@ -210,6 +214,17 @@ impl Scrub {
             let interval_ms = (settings.interval.0 / Span::millis(1).0).max(1);
             let phase = (now.wall.0.unsigned_abs() % interval_ms) as f64 / interval_ms as f64;
             self.seek(catalog, (stored * phase) as u64);
+        }
+    }
+
+    /// Adds up the stored bytes of the next slice of segments.
+    pub fn count_stored(&mut self, catalog: &mut Catalog) {
+        let slice = self.scan.next_slice(catalog);
+        for (_, segment) in catalog.segments.range(slice) {
+            self.counted_bytes += segment.live_bytes;
+        }
+        if !self.scan.is_active() {
+            self.stored_bytes = Some(std::mem::take(&mut self.counted_bytes));
         }
     }
 

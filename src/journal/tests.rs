@@ -17,6 +17,7 @@ mod relocated;
 mod replacing;
 mod returned;
 mod rewriting;
+mod scans;
 mod scheduled;
 mod serve;
 mod sizes;

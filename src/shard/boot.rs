@@ -76,9 +76,15 @@ pub fn run(
 }
 
 fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfig) {
+    if config.shards.len() > 1 {
+        journal.share_cache();
+    }
     journal.cache_unread_entries();
     journal.enable_write_buffer();
-    journal.share_device(config.shards_beside(boot.shard));
+    journal.share_device(
+        config.device_of(boot.shard),
+        config.shards_beside(boot.shard),
+    );
     // Otherwise the cleaner would take the sorter's segments until the first tick.
     let sorting = crate::config::sort_settings(InForce::fixed(&config.broker));
     journal.sort(sorting, boot.now);

@@ -47,6 +47,7 @@ const LAYERED: &[Layered] = &[
         facade: ("Journal", ""),
         shared: "damage entry error requests scheduler tickets",
         submodules: &[
+            ("sharing", ""),
             ("format", ""),
             ("index", "format"),
             ("files", "format index"),

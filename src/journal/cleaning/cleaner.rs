@@ -14,8 +14,9 @@ use crate::entry::{Index, Sequence, Slice, StreamId};
 use crate::error::JournalError;
 use crate::format::group::{Kind, ROW_BYTES, Row};
 use crate::format::pages::RunRecord;
-use crate::index::catalog::{Catalog, Segment};
+use crate::index::catalog::Catalog;
 use crate::index::parts::Part;
+use crate::index::scan::SegmentScan;
 use crate::index::streams::Stream;
 use crate::index::unfold::Unfolding;
 use crate::read::plan::Query;
@@ -25,14 +26,8 @@ use crate::write::writer::Writer;
 use thalweg_base::crc::crc32c;
 use thalweg_base::{ByteCount, is_planted};
 
-use super::phase::{Cursor, Job, MergeMode, Phase, RewriteState, Split, Victims};
+use super::phase::{Cursor, Job, MergeMode, Phase, RewriteState, Search, Split, Victims};
 
-/// A segment is always cleaned when less than 1/10 of it is live.
-const ALWAYS_CLEAN_BELOW_ONE_IN: u64 = 10;
-/// Any segment may be cleaned when more than 1/3 of all sealed ones is dead, and there are 2 at
-/// least.
-const DEAD_SHARE: u64 = 3;
-const SEALED_MIN: usize = 2;
 /// Bytes read and staged at a time. Where entries are small, fewer are read: at least 16 KiB.
 pub const SLICE_BYTES: ByteCount = ByteCount::kib(128);
 const SMALL_SLICE_BYTES: ByteCount = ByteCount::kib(16);
@@ -70,6 +65,9 @@ impl Context<'_> {
 pub struct Cleaner {
     pub phase: Phase,
     turns: u32,
+    pub search: Search,
+    /// The scan for segments that have become empty.
+    pub sweep: SegmentScan,
     /// The victim segment's runs that belong to folded parts, each with its run number.
     pub found: BTreeMap<StreamId, Vec<(RunRecord, u32)>>,
     /// Streams whose parts were split, and whose states are not yet staged.
@@ -109,6 +107,8 @@ impl Default for Cleaner {
         Self {
             phase: Phase::Idle,
             turns: 0,
+            search: Search::default(),
+            sweep: SegmentScan::default(),
             found: BTreeMap::new(),
             split: BTreeSet::new(),
             unfolding: None,
@@ -158,6 +158,18 @@ impl Cleaner {
     /// Schedules a check for work. An idle shard would take minutes for `TURNS_PER_CHECK` turns.
     pub fn schedule_check(&mut self) {
         self.turns = TURNS_PER_CHECK;
+        if !self.search.is_urgent {
+            // The first slices of a slow search may be outdated.
+            self.search = Search::default();
+            self.search.is_urgent = true;
+        }
+    }
+
+    /// Returns whether a scan of the segments goes on in the next turn.
+    #[inline]
+    pub fn is_scanning(&self) -> bool {
+        let is_searching = self.search.is_urgent && self.search.scan.is_active();
+        is_searching && matches!(self.phase, Phase::Idle) || self.sweep.is_active()
     }
 
     /// Marks the work in progress as stale after a stream was truncated or repaired.
@@ -247,6 +259,13 @@ impl Cleaner {
         if self.resolve_truncated(context) {
             return;
         }
+        self.continue_search(context.writer);
+        if self.search.scan.is_active() {
+            if self.search.is_urgent {
+                self.turns = TURNS_PER_CHECK;
+            }
+            return;
+        }
         let victims = self.select_victims(context.writer);
         if self.may_merge(victims.is_some(), context.writer) && self.start_merge(context) {
             return;
@@ -295,42 +314,6 @@ impl Cleaner {
     /// Returns whether any of the part's segments has unreadable entries.
     pub fn is_stuck(&self, part: &Part) -> bool {
         part.segments().any(|it| self.stuck.contains(&it))
-    }
-
-    /// Returns the non-empty sealed segments that may be cleaned.
-    fn candidates<'a>(
-        &'a self,
-        excluded: &'a BTreeSet<u32>,
-        writer: &'a Writer,
-    ) -> impl Iterator<Item = &'a Segment> {
-        let sealed = writer.catalog.segments.range(..writer.replay_from());
-        let segments = sealed.map(|(_, segment)| segment);
-        segments.filter(|segment| segment.parts > 0 && !is_excluded(segment, excluded, writer))
-    }
-
-    /// Selects victims: the segment with the lowest live share, if it is sparse or total waste is
-    /// high, and the sparse segments that follow it.
-    fn select_victims(&self, writer: &Writer) -> Option<Victims> {
-        let length = |segment: &Segment| segment.file_bytes(writer.settings.segment_bytes);
-        let mut excluded: BTreeSet<u32> = self.stuck.iter().copied().collect();
-        if !writer.files.is_disk_full() {
-            excluded.extend(&self.exempt_segments);
-        }
-        let candidates = || self.candidates(&excluded, writer);
-        let by_share = |a: &&Segment, b: &&Segment| {
-            (a.live_bytes * length(b)).cmp(&(b.live_bytes * length(a)))
-        };
-        let sparsest = candidates().min_by(by_share)?;
-        let whole = length(sparsest);
-        let sealed = candidates().count();
-        let live: u64 = candidates().map(|it| it.live_bytes.min(length(it))).sum();
-        let all: u64 = candidates().map(length).sum();
-        let sparse = sparsest.live_bytes < whole / ALWAYS_CLEAN_BELOW_ONE_IN;
-        let much_is_dead = sealed >= SEALED_MIN && all - live > all / DEAD_SHARE;
-        // Padding, footers and checkpoints limit how dense a segment can get, so a half-live
-        // segment would be cleaned forever.
-        let wasteful = much_is_dead && sparsest.live_bytes < whole / 2;
-        (sparse || wasteful).then(|| with_neighbours(sparsest, &excluded, writer))
     }
 
     /// Returns whether enough entries have been gathered to stage.
@@ -504,36 +487,6 @@ impl Cleaner {
         let left = catalog.segments.range(victims.range());
         let left = left.filter(|(_, segment)| segment.parts > 0);
         self.stuck.extend(left.map(|(number, _)| *number));
-    }
-}
-
-/// Returns whether a segment is one of the `excluded`, or is left to the sorter.
-fn is_excluded(segment: &Segment, excluded: &BTreeSet<u32>, writer: &Writer) -> bool {
-    let is_sortable =
-        segment.footer.is_some() && segment.is_sortable(writer.settings.segment_bytes);
-    is_sortable && writer.is_sorting() || excluded.contains(&segment.number)
-}
-
-/// Extends the victim range over the following sparse segments, so that the states of split streams
-/// are staged once for all. Their live data must fit in half a segment, so that cleaning frees more
-/// than it uses.
-fn with_neighbours(sparsest: &Segment, excluded: &BTreeSet<u32>, writer: &Writer) -> Victims {
-    let whole = writer.settings.segment_bytes.0;
-    let following = sparsest.number + 1..writer.replay_from();
-    let (mut last, mut live) = (sparsest.number, sparsest.live_bytes);
-    for (number, segment) in writer.catalog.segments.range(following) {
-        live += segment.live_bytes;
-        let length = segment.file_bytes(writer.settings.segment_bytes);
-        let is_sparse =
-            segment.live_bytes < length / ALWAYS_CLEAN_BELOW_ONE_IN && live <= whole / 2;
-        if !is_sparse || is_excluded(segment, excluded, writer) {
-            break;
-        }
-        last = *number;
-    }
-    Victims {
-        first: sparsest.number,
-        last,
     }
 }
 

@@ -15,3 +15,4 @@ mod merging;
 mod rewriting;
 mod split;
 mod sweep;
+mod victims;

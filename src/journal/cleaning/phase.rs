@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use crate::entry::{Index, Slice, StreamId};
 use crate::index::parts::Part;
+use crate::index::scan::SegmentScan;
 use crate::requests::RewriteRequest;
 
 /// The segments that are cleaned together, by number.
@@ -190,4 +191,17 @@ impl RewriteState {
             *self = Self::Ended(None);
         }
     }
+}
+
+/// What the search for victims has found among the segments that may be cleaned.
+#[derive(Debug, Default)]
+pub struct Search {
+    pub scan: SegmentScan,
+    /// Whether the search goes on in every turn, instead of with every check.
+    pub is_urgent: bool,
+    /// The segment with the lowest live share.
+    pub sparsest: Option<u32>,
+    pub segments: usize,
+    pub file_bytes: u64,
+    pub dead_bytes: u64,
 }

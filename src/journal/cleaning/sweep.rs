@@ -10,17 +10,29 @@ impl Cleaner {
     /// crash would bring back streams without their data.
     #[inline]
     pub fn sweep(&mut self, writer: &mut Writer, reads: &mut Reads) {
-        if std::mem::take(&mut writer.catalog.sweep_due) {
-            let staged = writer.newest_staged();
-            let replay_from = writer.replay_from();
-            for (number, segment) in writer.catalog.segments.range_mut(..replay_from) {
-                if segment.parts == 0 && segment.emptied.is_none() {
-                    segment.emptied = Some(staged);
-                    self.emptied.push(*number);
-                }
+        if self.sweep.is_active() || std::mem::take(&mut writer.catalog.sweep_due) {
+            self.find_emptied(writer);
+        }
+        if !self.emptied.is_empty() {
+            self.emptied.retain(|number| !free(*number, writer, reads));
+        }
+    }
+
+    #[cold]
+    fn find_emptied(&mut self, writer: &mut Writer) {
+        let staged = writer.newest_staged();
+        let replay_from = writer.replay_from();
+        let slice = self.sweep.next_slice(&mut writer.catalog);
+        for (number, segment) in writer.catalog.segments.range_mut(slice) {
+            if *number < replay_from && segment.parts == 0 && segment.emptied.is_none() {
+                segment.emptied = Some(staged);
+                self.emptied.push(*number);
             }
         }
-        self.emptied.retain(|number| !free(*number, writer, reads));
+        // A segment may have become empty behind the scan.
+        if !self.sweep.is_active() && std::mem::take(&mut writer.catalog.sweep_due) {
+            self.sweep.restart();
+        }
     }
 }
 

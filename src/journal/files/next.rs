@@ -276,7 +276,9 @@ impl Files {
         disk: &mut Vec<DiskOp>,
     ) {
         self.release_or_request(now.ticks, tail);
-        self.remove_spare(now, tickets, disk);
+        if !self.spares.is_idle(now.ticks) {
+            self.remove_spare(now, tickets, disk);
+        }
         if std::mem::take(&mut self.survey_due) {
             let ticket = self.begin(Purpose::Survey, tickets);
             disk.push(DiskOp::Space { ticket });

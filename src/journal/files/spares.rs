@@ -123,6 +123,13 @@ impl Spares {
         self.awaited_until
     }
 
+    /// Returns whether `remove` has neither a file to consider nor a segment start to forget.
+    #[inline]
+    pub fn is_idle(&self, now: Ticks) -> bool {
+        let is_recent = |at: &Ticks| now < *at + JOURNAL_SPARES_SPAN;
+        self.len() == 0 && self.obsolete.is_empty() && self.begun.front().is_none_or(is_recent)
+    }
+
     /// Returns a file to delete if there are more spares than are likely to be used, or than
     /// `kept_max`. The caller must call `removed` afterwards.
     #[inline]

@@ -284,3 +284,83 @@ fn a_cache_that_keeps_unread_entries_grows_without_readers() {
 
     assert!(tail_after(&mut growth, 100, evicted(8 * MIB)) > FLOOR + 800 * MIB);
 }
+
+/// Returns the caches of `count` shards that share `total` bytes.
+fn shards_of(count: u64, total: u64) -> Vec<Growth> {
+    let pool = BlockPool::default();
+    let shard = |_| Growth::shared(Ticks(0), ByteCount(total / count), pool.clone());
+    (0..count).map(shard).collect()
+}
+
+fn assert_within(shards: &[Growth], total: u64) {
+    let sum: u64 = shards.iter().map(|it| it.tail() + it.cold()).sum();
+    assert!(sum <= total, "{sum} of {total}");
+}
+
+/// Runs for a minute in which the first `busy` shards evict records.
+fn run_busy(shards: &mut [Growth], busy: usize, now: &mut Ticks, total: u64) {
+    for _ in 0..3_000 {
+        *now = *now + SHRINK_INTERVAL;
+        for (number, shard) in shards.iter_mut().enumerate() {
+            shard.update(*now, missed(if number < busy { 8 * MIB } else { 0 }));
+        }
+        assert_within(shards, total);
+    }
+}
+
+#[test]
+fn with_many_shards_a_busy_one_gets_all_cache_but_the_floors_and_gives_it_back() {
+    let total = 32 << 30;
+    for (count, alone_mib) in [(1, 32_704), (8, 31_808), (32, 28_736)] {
+        let mut shards = shards_of(count, total);
+        let mut now = Ticks(0);
+
+        run_busy(&mut shards, 1, &mut now, total);
+        assert_eq!(shards[0].tail(), alone_mib * MIB);
+
+        run_busy(&mut shards, usize::MAX, &mut now, total);
+        for shard in &shards {
+            let unused = total / count - COLD_FLOOR_BYTES.0 - shard.tail();
+            assert!(unused < STEP, "{unused}");
+        }
+    }
+}
+
+#[test]
+fn a_second_busy_shard_gets_half_of_what_the_first_has_borrowed() {
+    let total = 8 << 30;
+    let mut shards = shards_of(8, total);
+    let mut now = Ticks(0);
+    run_busy(&mut shards, 1, &mut now, total);
+
+    run_busy(&mut shards, 2, &mut now, total);
+
+    assert_eq!([shards[0].tail(), shards[1].tail()], [3_648 * MIB; 2]);
+}
+
+#[test]
+fn random_demands_stay_within_the_total_and_leave_every_shard_its_share() {
+    for seed in 0..40 {
+        println!("seed {seed}");
+        let mut random = thalweg_base::random::Random::with_seed(seed);
+        let count = 2 + random.below(6);
+        let share = random.below(MIB << (seed % 12));
+        let mut shards = shards_of(count, count * share);
+        let mut now = Ticks(0);
+        for round in 0..3_000 {
+            now = now + Span::millis(random.below(10));
+            let demand = Demand {
+                borrowed: random.below(share / 4 + 1),
+                ..[missed, reread][random.below(2) as usize](random.below(share / 8 + 1))
+            };
+            let shard = &mut shards[random.below(1 + round * count / 3_000) as usize];
+            shard.update(now, demand);
+            assert!(shard.wake_at().is_none_or(|at| at > now));
+            assert_within(&shards, count * share);
+        }
+
+        run_busy(&mut shards, usize::MAX, &mut now, count * share);
+
+        assert!(shards.iter().all(|it| it.quota.bytes() == share));
+    }
+}

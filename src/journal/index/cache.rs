@@ -122,12 +122,30 @@ impl Cache {
         if length == 0 {
             return Some(Bytes::new());
         }
-        let after = self.groups.partition_point(|group| group.start <= start);
-        let group = self.groups.get(after.checked_sub(1)?)?;
+        let group = self.group_at(start)?;
         let skip = (start.at - group.start.at.min(start.at)) as usize;
         let end = skip + length as usize;
         let inside = group.start.segment == start.segment && end <= group.bytes.len();
         inside.then(|| group.bytes.slice(skip..end))
+    }
+
+    /// Returns the last group that starts at or before `start`. Most reads want a recent one, and a
+    /// search of all groups would miss the CPU's cache at every step.
+    fn group_at(&self, start: SegmentPosition) -> Option<&Cached> {
+        let key = |it: SegmentPosition| u64::from(it.segment) << 32 | u64::from(it.at);
+        let is_before = |group: &Cached| key(group.start) <= key(start);
+        let (older, newer) = self.groups.as_slices();
+        let groups = if newer.first().is_some_and(is_before) {
+            newer
+        } else {
+            older
+        };
+        // Groups are at least a unit apart, which bounds the number of later ones.
+        let later = key(groups.last()?.start)
+            .saturating_sub(key(start))
+            .div_ceil(UNIT as u64);
+        let groups = &groups[groups.len().saturating_sub(later as usize + 1)..];
+        groups[..groups.partition_point(is_before)].last()
     }
 
     /// Returns whether all sealed groups from `start` on are cached.
@@ -233,10 +251,13 @@ impl PageCache {
         }
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.pages.len() as u64 * UNIT as u64
+    }
+
     /// Evicts the oldest pages beyond `limit` bytes.
-    #[inline(always)]
     pub fn shrink(&mut self, limit: u64) {
-        while self.pages.len() as u64 * UNIT as u64 > limit {
+        while self.bytes() > limit {
             let Some(id) = self.order.pop_front() else {
                 break;
             };

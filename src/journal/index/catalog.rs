@@ -167,6 +167,9 @@ pub struct Catalog {
     pub index_bytes: u64,
     /// `None` until metrics have asked for changes.
     pub changes: Option<Box<StreamChanges>>,
+    /// The number of segments that scans have visited.
+    #[cfg(test)]
+    pub scanned: usize,
 }
 
 impl Catalog {

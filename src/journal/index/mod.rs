@@ -14,6 +14,7 @@ pub mod parts;
 pub mod rescan;
 pub mod runs;
 pub mod saved;
+pub mod scan;
 pub mod segment;
 pub mod streams;
 pub mod unfold;

@@ -217,6 +217,11 @@ pub struct Unfolded {
 }
 
 impl Unfolded {
+    /// Returns the number of cached pieces.
+    pub fn pieces(&self) -> usize {
+        self.pieces
+    }
+
     pub fn get(&self, id: &FoldId) -> Option<&[Part]> {
         self.known.get(id).map(Vec::as_slice)
     }

@@ -30,8 +30,12 @@ impl Reads {
         &mut self,
         view: &mut ReadView<'_>,
         token: ReadToken,
-        rows: Vec<LocatedRow>,
+        rows: &[LocatedRow],
     ) -> Option<ReadDone> {
+        if let Some(slices) = all_cached(view, rows) {
+            let result = Ok(slices);
+            return Some(ReadDone { token, result });
+        }
         let mut ranges: Vec<Range> = Vec::new();
         let mut entries = Vec::with_capacity(rows.len());
         let mut is_direct = None;
@@ -39,7 +43,7 @@ impl Reads {
             let source = match cached(view, &entry) {
                 Some(bytes) => Source::Memory(bytes),
                 None if entry.is_sorted
-                    && *is_direct.get_or_insert_with(|| has_long_stretch(&rows)) =>
+                    && *is_direct.get_or_insert_with(|| has_long_stretch(rows)) =>
                 {
                     Source::Disk(cover_within(&mut ranges, view.catalog, &entry, 0))
                 }
@@ -70,11 +74,11 @@ impl Reads {
         &mut self,
         view: &mut ReadView<'_>,
         token: ReadToken,
-        rows: Vec<LocatedRow>,
+        rows: &[LocatedRow],
     ) -> Option<ReadDone> {
         let mut ranges: Vec<Range> = Vec::new();
         let mut entries = Vec::with_capacity(rows.len());
-        for entry in rows {
+        for entry in rows.iter().copied() {
             let is_stored = entry.start() < self.unwritten_from && !entry.row.is_hole();
             let source = match cached(view, &entry) {
                 Some(bytes) if !is_stored => Source::Memory(bytes),
@@ -342,6 +346,18 @@ impl Reads {
             }
         }
     }
+}
+
+/// Returns the entries if the tail cache has all of them, as it does for a consumer that keeps up.
+#[inline]
+fn all_cached(view: &ReadView<'_>, rows: &[LocatedRow]) -> Option<Vec<Slice>> {
+    let mut slices = Vec::with_capacity(rows.len());
+    for entry in rows {
+        let payload = cached(view, entry)?;
+        let head = entry.row.head();
+        slices.push(Slice { head, payload });
+    }
+    Some(slices)
 }
 
 /// Returns a payload that is empty or in the tail cache. Such hits are not verified, so a position

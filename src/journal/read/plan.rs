@@ -100,28 +100,23 @@ pub struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// Returns the rows that `query` selects, in order. An interrupted search records where to
-    /// resume.
-    pub fn resolve(&self, query: &mut Query) -> Result<Vec<LocatedRow>, PlanError> {
+    /// Replaces `rows` with those that `query` selects, in order. An interrupted search records
+    /// where to resume.
+    pub fn resolve(&self, query: &mut Query, rows: &mut Vec<LocatedRow>) -> Result<(), PlanError> {
+        rows.clear();
         match query {
-            Query::Read(request) => self.plan(request),
-            Query::Search(request, seen) => {
-                let found = self.find(request, seen)?;
-                Ok(found.into_iter().collect())
-            }
+            Query::Read(request) => self.plan(request, rows)?,
+            Query::Search(request, seen) => rows.extend(self.find(request, seen)?),
             Query::Page(id) => {
                 let segment = self.catalog.segments.get(&id.segment);
-                match segment.and_then(Segment::good_footer) {
-                    Some(_) => self.page(id.segment, id.page).map(|_| Vec::new()),
-                    None => Ok(Vec::new()),
+                if segment.and_then(Segment::good_footer).is_some() {
+                    self.page(id.segment, id.page)?;
                 }
             }
-            Query::Unfold(_) => Ok(Vec::new()),
-            Query::Peek(stream, from) => {
-                self.visit_heads(*stream, *from, |_| false)?;
-                Ok(Vec::new())
-            }
+            Query::Unfold(_) => {}
+            Query::Peek(stream, from) => self.visit_heads(*stream, *from, |_| false)?,
         }
+        Ok(())
     }
 
     /// Visits the entries that end above `from` until `visit` returns false. Ignores the horizon.
@@ -144,9 +139,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn plan(&self, request: &ReadRequest) -> Result<Vec<LocatedRow>, PlanError> {
+    fn plan(&self, request: &ReadRequest, entries: &mut Vec<LocatedRow>) -> Result<(), PlanError> {
         let stream = self.stream_of(request)?;
-        let mut entries: Vec<LocatedRow> = Vec::new();
         let mut has_payload = false; // Holes have no records, so they do not count.
         let (mut left, mut next, mut gap) = (request.bytes_max.0, request.from, None);
         let start = stream.parts.partition_point(|part| part.end <= next);
@@ -157,7 +151,7 @@ impl<'a> Planner<'a> {
             let part = match piece {
                 Ok(part) if part.end <= request.from => continue,
                 Ok(part) => part,
-                Err(_) if has_payload => return Ok(entries),
+                Err(_) if has_payload => return Ok(()),
                 Err(error) => return Err(error),
             };
             let from = request.from.max(part.first);
@@ -191,9 +185,9 @@ impl<'a> Planner<'a> {
                 Ok(false) if gap.is_some() && !has_payload => {
                     return Err(self.lost(stream, next, gap));
                 }
-                Ok(false) => return Ok(entries),
+                Ok(false) => return Ok(()),
                 // Return a partial result. The next read gets the rest.
-                Err(_) if has_payload => return Ok(entries),
+                Err(_) if has_payload => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
@@ -201,7 +195,7 @@ impl<'a> Planner<'a> {
         if !has_payload && ends_early {
             return Err(self.lost(stream, next, None));
         }
-        Ok(entries)
+        Ok(())
     }
 
     /// Returns the stream of a read, if it has the first index.
@@ -243,12 +237,16 @@ impl<'a> Planner<'a> {
         stream: &'a Stream,
         start: usize,
     ) -> impl Iterator<Item = Result<&'a Part, PlanError>> {
-        stream.parts[start..].iter().flat_map(|part| {
-            let (pieces, error) = match self.unfolded(stream.id, part) {
-                Ok(pieces) => (pieces, None),
-                Err(error) => (&[][..], Some(Err(error))),
-            };
-            pieces.iter().map(Ok).chain(error)
+        let mut parts = stream.parts[start..].iter();
+        let mut pieces = [].iter();
+        std::iter::from_fn(move || {
+            while pieces.len() == 0 {
+                match self.unfolded(stream.id, parts.next()?) {
+                    Ok(next) => pieces = next.iter(),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            pieces.next().map(Ok)
         })
     }
 

@@ -35,6 +35,9 @@ const RANGES_BYTES_MAX: u64 = 8 << 20;
 /// needs. Otherwise it could evict its own pages for ever.
 const AWAITED_PAGES_BYTES_MIN: u64 = 1 << 20;
 
+/// The most rows for which memory is kept between queries.
+const KEPT_ROWS_MAX: usize = 1_024;
+
 /// The purpose of a disk read.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
@@ -102,6 +105,8 @@ pub struct Reads {
     pub(super) finished: Vec<ReadDone>,
     /// The result of the cleaner's read.
     cleaning: Option<ReadDone>,
+    /// The rows of the last query, kept for their allocation only.
+    rows: Vec<LocatedRow>,
 }
 
 impl Reads {
@@ -140,16 +145,31 @@ impl Reads {
             queued: Vec::new(),
             finished: Vec::new(),
             cleaning: None,
+            rows: Vec::new(),
         }
     }
 
     /// Starts a query. Returns its result if everything is in memory; otherwise queues disk reads.
-    pub fn start(&mut self, view: &mut ReadView<'_>, mut query: Query) -> Option<ReadDone> {
+    pub fn start(&mut self, view: &mut ReadView<'_>, query: Query) -> Option<ReadDone> {
         if let Query::Unfold(id) = query {
             let queries = self.unfold(view, id);
             self.retry(view, queries);
             return None;
         }
+        let mut rows = std::mem::take(&mut self.rows);
+        let done = self.start_with(view, query, &mut rows);
+        if rows.capacity() <= KEPT_ROWS_MAX {
+            self.rows = rows;
+        }
+        done
+    }
+
+    fn start_with(
+        &mut self,
+        view: &mut ReadView<'_>,
+        mut query: Query,
+        rows: &mut Vec<LocatedRow>,
+    ) -> Option<ReadDone> {
         let token = query.token();
         let mut horizon = view.horizon;
         if token == ROWS_ONLY
@@ -165,16 +185,16 @@ impl Reads {
                 unfolded: &self.unfolded,
                 horizon,
             };
-            let result = match planner.resolve(&mut query) {
-                Ok(entries) => match token {
+            let result = match planner.resolve(&mut query, rows) {
+                Ok(()) => match token {
                     RECOUNT | ROWS_ONLY => {
-                        Ok(entries.iter().map(LocatedRow::without_payload).collect())
+                        Ok(rows.iter().map(LocatedRow::without_payload).collect())
                     }
                     PEEK => Ok(Vec::new()),
                     _ if token.checks_device() => {
-                        return self.fetch_from_device(view, token, entries);
+                        return self.fetch_from_device(view, token, rows);
                     }
-                    _ => return self.fetch(view, token, entries),
+                    _ => return self.fetch(view, token, rows),
                 },
                 Err(PlanError::Lost(lost)) => {
                     self.note_lost(token, lost);
@@ -200,10 +220,17 @@ impl Reads {
         }
     }
 
-    /// Reads the entry at `from` from the device, only to report it if it is damaged.
-    pub fn recheck(&mut self, view: &mut ReadView<'_>, stream: StreamId, from: Index) {
+    /// Reads the entry at `from` from the device, and reports it if it is damaged. `token` is
+    /// `VERIFY`, or `RECHECK` to drop the result.
+    pub fn verify_entry(
+        &mut self,
+        view: &mut ReadView<'_>,
+        token: ReadToken,
+        stream: StreamId,
+        from: Index,
+    ) -> Option<ReadDone> {
         let request = ReadRequest {
-            token: RECHECK,
+            token,
             stream,
             from,
             until: Index(i64::MAX),
@@ -211,7 +238,7 @@ impl Reads {
             first_whole: true,
             entries_max: 1,
         };
-        self.start(view, Query::Read(request));
+        self.start(view, Query::Read(request))
     }
 
     /// Records the range that a read has failed on.
@@ -270,6 +297,9 @@ impl Reads {
         // The turn ends, so reset the checksum budget.
         self.checksum_budget = ChecksumBudget::default();
         self.admit_ranges();
+        if self.queued.is_empty() {
+            return;
+        }
         for purpose in std::mem::take(&mut self.queued) {
             let ticket = ticket();
             let (file, at, length) = match purpose {
@@ -469,6 +499,13 @@ impl Reads {
     /// Evicts footer pages beyond `limit` bytes, or beyond twice that while queries wait for pages.
     #[inline]
     pub fn shrink(&mut self, limit: u64) {
+        if self.pages.bytes() > limit || self.unfolded.pieces() > UNFOLDED_PIECES_MAX {
+            self.evict(limit);
+        }
+    }
+
+    #[cold]
+    fn evict(&mut self, limit: u64) {
         let bytes_max = if self.page_waiters.is_empty() {
             limit
         } else {

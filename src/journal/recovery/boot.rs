@@ -165,8 +165,9 @@ impl BootReader<'_> {
                 unfolded: &self.reads.unfolded,
                 horizon: self.view.horizon,
             };
-            let error = match planner.resolve(&mut query) {
-                Ok(entries) => return Ok(entries),
+            let mut rows = Vec::new();
+            let error = match planner.resolve(&mut query, &mut rows) {
+                Ok(()) => return Ok(rows),
                 Err(error) => error,
             };
             let mut index = BootIndex {

@@ -1,7 +1,9 @@
 use thalweg_base::Span;
+use thalweg_base::limits::BACKGROUND_LIMIT_SPAN;
 use thalweg_base::random::Random;
 
 use super::*;
+use crate::sharing::device::WAIT_MAX;
 
 const STEP: u64 = BACKGROUND_BYTES_MAX.0;
 const FILE: FileId = FileId(3);
@@ -31,7 +33,7 @@ fn perform(op: &DiskOp) -> DiskDone {
 /// Returns a scheduler that has just seen a write group, with reads of these lengths queued.
 fn beside_groups(lengths: &[u64]) -> Scheduler {
     let mut scheduler = Scheduler::new(BlockPool::default());
-    scheduler.on_group(NOW);
+    scheduler.device.on_group(NOW, ByteCount(0));
     for (ticket, length) in (0..).map(Ticket).zip(lengths) {
         scheduler.enqueue(Read::new(ticket, FILE, Position(0), ByteCount(*length)));
     }
@@ -40,7 +42,9 @@ fn beside_groups(lengths: &[u64]) -> Scheduler {
 
 fn submitted(scheduler: &mut Scheduler, now: Ticks, group_bytes: u64) -> Vec<DiskOp> {
     let mut disk = Vec::new();
-    scheduler.submit_reads(now, group_bytes, &mut disk);
+    scheduler.device.on_group(NOW, ByteCount(group_bytes));
+    scheduler.submit_reads(now, &mut disk);
+    scheduler.device.on_group_done(ByteCount(group_bytes));
     disk
 }
 
@@ -110,9 +114,9 @@ fn every_read_ends_once_with_its_bytes_or_with_an_error_at_its_position() {
         while !scheduler.is_idle() {
             now = now + Span::millis(random.below(60));
             if !random.one_in(3) {
-                scheduler.on_group(now);
+                scheduler.device.on_group(now, ByteCount(0));
             }
-            scheduler.submit_reads(now, random.below(3 * STEP), &mut disk);
+            disk.extend(submitted(&mut scheduler, now, random.below(3 * STEP)));
             assert!(!disk.is_empty(), "seed {seed}: reads wait for nothing");
             let op = disk.swap_remove(random.below(disk.len() as u64) as usize);
             let (mut done, fails) = (perform(&op), random.one_in(20));
@@ -139,4 +143,76 @@ fn every_read_ends_once_with_its_bytes_or_with_an_error_at_its_position() {
         ended.sort_unstable();
         assert_eq!(ended, [0, 1, 2, 3, 4, 5], "seed {seed}");
     }
+}
+
+/// Returns the schedulers of `count` shards on one device, each with 100 reads of one step.
+fn sharing(count: usize) -> Vec<Scheduler> {
+    let pool = BlockPool::default();
+    let shard = |_| {
+        let mut scheduler = Scheduler::new(pool.clone());
+        scheduler.share_device(0);
+        for ticket in (0..100).map(Ticket) {
+            scheduler.enqueue(Read::new(ticket, FILE, Position(0), ByteCount(STEP)));
+        }
+        scheduler
+    };
+    (0..count).map(shard).collect()
+}
+
+/// Serves all reads at one per 200 us, while the first shard has `group_bytes` of writes in flight.
+/// A shard runs only after a completion or at its `wake_at`. Returns the most KiB in flight, and
+/// the most reads by which a shard was behind another.
+fn drain(count: usize, group_bytes: Option<u64>) -> (u64, usize) {
+    let mut shards = sharing(count);
+    let mut wakes = vec![Some(NOW); count];
+    let mut served = vec![0; count];
+    let mut device = VecDeque::new();
+    let mut in_flight_max = 0;
+    let mut behind_max = 0;
+    for round in 0..100 * count as u64 {
+        let now = NOW + Span::micros(200 * round);
+        if let Some(bytes) = group_bytes {
+            let added = if round == 0 { bytes } else { 0 };
+            shards[0].device.on_group(now, ByteCount(added));
+        }
+        for (number, shard) in shards.iter_mut().enumerate() {
+            if wakes[number].is_some_and(|at| at <= now) {
+                let mut disk = Vec::new();
+                shard.submit_reads(now, &mut disk);
+                device.extend(disk.iter().map(|op| (number, op.ticket())));
+                wakes[number] = shard.wake_at(now);
+            }
+        }
+        in_flight_max = in_flight_max.max(device.len() as u64 * STEP);
+        let (number, ticket) = device.pop_front().expect("the device is never idle");
+        let result = Ok(DiskOutput::Read(shards[0].pool.take(ByteCount(0))));
+        shards[number].completed(DiskDone { ticket, result });
+        wakes[number] = Some(now);
+        served[number] += 1;
+        behind_max = behind_max.max(served[number] - served.iter().min().expect("a shard"));
+    }
+    assert!(shards.iter().all(Scheduler::is_idle));
+    (in_flight_max >> 10, behind_max)
+}
+
+#[test]
+fn with_many_shards_a_device_has_one_budget_and_serves_them_in_turn() {
+    let beside = |group_bytes| [1, 8, 32].map(|count| drain(count, group_bytes));
+
+    assert_eq!(beside(Some(4096)), [(256, 0), (1024, 1), (1024, 1)]);
+    assert_eq!(beside(Some(2 << 20)).map(|(kib, _)| kib), [2048; 3]);
+    assert_eq!(beside(None).map(|(kib, _)| kib), [16_384; 3]);
+}
+
+#[test]
+fn a_shard_whose_reads_never_complete_delays_the_others_for_a_bounded_time() {
+    let mut shards = sharing(2);
+    let mut disk = Vec::new();
+    shards[0].submit_reads(NOW, &mut Vec::new());
+    shards[1].submit_reads(NOW, &mut disk);
+    assert!(disk.is_empty() && !shards[1].device.has_capacity(NOW));
+
+    shards[1].submit_reads(NOW + WAIT_MAX, &mut disk);
+
+    assert_eq!(disk.len(), 1);
 }

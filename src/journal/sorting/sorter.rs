@@ -12,8 +12,9 @@ use crate::format::group::SegmentPosition;
 use crate::format::pages::RunId;
 use crate::format::sorted::SortedHeader;
 use crate::index::catalog::{pin, unpin};
+use crate::index::scan::SegmentScan;
 use crate::read::reads::Reads;
-use crate::requests::SortSettings;
+use crate::requests::{RECHECK, SortSettings};
 use crate::scheduler::Read;
 use crate::tickets::Tickets;
 use crate::write::checkpoint::Round;
@@ -50,8 +51,22 @@ pub struct SortCounts {
     pub failures: u64,
 }
 
+/// What the scan for segments to sort has found so far.
+#[derive(Debug, Default)]
+struct Survey {
+    scan: SegmentScan,
+    /// `SortSettings::delay`
+    delay: Span,
+    due: BTreeSet<(Reason, u32)>,
+    due_bytes: u64,
+    sorted_segments: u64,
+    /// Whether a sealed segment cannot be sorted because recovery would still replay it.
+    has_replayed: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct Sorter {
+    survey: Survey,
     /// The segments to examine, from the last. New ones go first: they may still be in the tail
     /// cache, and will be kept longest.
     due: BTreeSet<(Reason, u32)>,
@@ -66,30 +81,49 @@ pub struct Sorter {
 impl Sorter {
     /// Selects the segments to sort, except for the `exempt` ones, which compaction will rewrite.
     pub fn survey(&mut self, settings: SortSettings, exempt: &BTreeSet<u32>, writer: &mut Writer) {
+        writer.may_sort = settings.is_enabled && writer.now >= self.paused_until;
+        self.survey.delay = settings.delay;
+        self.continue_survey(exempt, writer);
+    }
+
+    /// Returns whether `continue_survey` must be called in every turn.
+    #[inline]
+    pub fn is_surveying(&self) -> bool {
+        self.survey.scan.is_active()
+    }
+
+    /// Examines the next slice of segments. The selection takes effect after the last slice.
+    pub fn continue_survey(&mut self, exempt: &BTreeSet<u32>, writer: &mut Writer) {
         let (now, segment_bytes) = (writer.now, writer.settings.segment_bytes);
-        writer.may_sort = settings.is_enabled && now >= self.paused_until;
         let (open, replay_from) = (writer.open_segment(), writer.replay_from());
         let mut is_idle = false;
-        let mut has_replayed = false;
-        self.due.clear();
-        self.counts.segments = 0;
-        self.counts.due_bytes = 0;
-        for (number, segment) in &mut writer.catalog.segments {
-            self.counts.segments += u64::from(segment.sorted.is_some());
-            let is_steady = observe(segment, segment_bytes, now) >= settings.delay;
+        let survey = &mut self.survey;
+        let slice = survey.scan.next_slice(&mut writer.catalog);
+        for (number, segment) in writer.catalog.segments.range_mut(slice) {
+            survey.sorted_segments += u64::from(segment.sorted.is_some());
+            let is_steady = observe(segment, segment_bytes, now) >= survey.delay;
             is_idle = is_steady && *number == open;
             let Some(reason) = possible_reason(segment, segment_bytes) else {
                 continue;
             };
-            self.counts.due_bytes += segment.live_bytes;
+            survey.due_bytes += segment.live_bytes;
             if *number >= replay_from {
-                has_replayed |= *number != open;
+                survey.has_replayed |= *number != open;
             } else if is_steady && !exempt.contains(number) {
-                self.due.insert((reason, *number));
+                survey.due.insert((reason, *number));
             }
         }
+        if survey.scan.is_active() {
+            return;
+        }
+        let survey = std::mem::take(survey);
+        self.due = survey.due;
+        self.counts.due_bytes = survey.due_bytes;
+        self.counts.segments = survey.sorted_segments;
         // Without new segments, no checkpoint would end the replay of the last ones.
-        if writer.checkpoints.is_table_outdated || writer.is_sorting() && is_idle && has_replayed {
+        if writer.checkpoints.is_table_outdated
+            || writer.is_sorting() && is_idle && survey.has_replayed
+        {
             writer.checkpoints.schedule();
         }
         if writer.is_sorting() && is_idle {
@@ -333,12 +367,9 @@ fn report_unreadable(
         "a segment cannot be read for sorting; it is kept as it is"
     );
     if let Some(entry) = entry {
-        reads.unwritten_from = writer.unwritten_from();
         // The entry's first indexes may be trimmed.
-        reads.recheck(
-            &mut writer.read_view(),
-            entry.stream,
-            Index(entry.end().0 - 1),
-        );
+        let last = Index(entry.end().0 - 1);
+        reads.unwritten_from = writer.unwritten_from();
+        reads.verify_entry(&mut writer.read_view(), RECHECK, entry.stream, last);
     }
 }

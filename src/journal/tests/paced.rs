@@ -73,7 +73,7 @@ impl Model {
             );
             let journal = Journal::open(settings, directory, pool, Now::default(), replay);
             let mut journal = journal.expect("it opens");
-            journal.share_device(shards);
+            journal.share_device(0, shards);
             Shard {
                 journal,
                 disk,

@@ -301,13 +301,6 @@ impl Appender {
         self.unflushed.first_segment().or(queued)
     }
 
-    /// Returns the bytes of the groups that are being written.
-    pub fn writing_bytes(&self) -> u64 {
-        let is_writing = |group: &&SealedGroup| matches!(group.progress, Progress::Writing { .. });
-        let writing = self.groups.iter().filter(is_writing);
-        writing.map(|group| group.bytes.len() as u64).sum()
-    }
-
     /// Returns the number of submitted groups not yet acknowledged. Relaxed groups count until
     /// written, others until flushed.
     pub fn in_flight(&self) -> usize {

@@ -52,7 +52,7 @@ impl Writer {
                 durable,
             };
             self.pacer.on_write(now.ticks, self.counts.entries);
-            self.scheduler.on_group(now.ticks);
+            self.scheduler.device.on_group(now.ticks, length);
             self.files.on_group(length);
             let ticket = self.track(purpose, tickets);
             disk.push(DiskOp::Write {
@@ -103,6 +103,9 @@ impl Writer {
     #[inline]
     pub fn flush_written(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let unflushed = &self.appender.unflushed;
+        if unflushed.is_empty() {
+            return;
+        }
         let due = unflushed.is_due(now.ticks, self.appender.tail().segment);
         if !due && !self.closing && !self.is_idle(now) {
             return;
@@ -123,7 +126,10 @@ impl Writer {
     /// Writes the next pages of the oldest pending footer.
     #[inline]
     pub fn write_footer(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
-        if self.footers.in_flight || self.files.overlaps_zeroing(self.appender.tail()) {
+        if self.footers.are_done()
+            || self.footers.in_flight
+            || self.files.overlaps_zeroing(self.appender.tail())
+        {
             return;
         }
         let unflushed = self.appender.unflushed_from();
@@ -183,15 +189,15 @@ impl Writer {
     #[inline(always)]
     pub fn submit_reads(&mut self, disk: &mut Vec<DiskOp>) {
         if self.scheduler.has_queued() {
-            let group_bytes = self.appender.writing_bytes();
-            self.scheduler.submit_reads(self.now, group_bytes, disk);
+            self.scheduler.submit_reads(self.now, disk);
         }
     }
 
     /// Zeroes the file ahead of the tail, if no other background I/O needs the device.
     #[inline]
     pub fn write_zeroes(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
-        if self.closing || !self.scheduler.is_idle() || self.is_only_buffering() {
+        let is_free = self.scheduler.is_idle() && self.scheduler.device.has_capacity(self.now);
+        if self.closing || !is_free || self.is_only_buffering() {
             return;
         }
         let (tail, is_writing) = (self.appender.tail(), !self.is_all_written());
@@ -203,7 +209,11 @@ impl Writer {
     /// Handles the completion of a disk operation other than a read.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let ticket = done.ticket;
-        match self.in_flight.remove(&ticket) {
+        let purpose = self.in_flight.remove(&ticket);
+        if let Some(Purpose::Group { length, .. }) = purpose {
+            self.scheduler.device.on_group_done(length);
+        }
+        match purpose {
             None if (self.relaxed.as_mut()).is_some_and(|it| it.buffer.completed(&done)) => return,
             None => {
                 let left = self.files.completed(now, done);

@@ -352,8 +352,7 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let pool = BlockPool::with_keeper(plan.prefaulter.clone());
-    let pool = pool.with_counters(plan.mesh.counters.clone());
+    let pool = pool_for(&plan);
     let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
     let mut net = net_for(&plan, pool.clone());
     let ring = plan.ring.ring(plan.settings)?;
@@ -406,6 +405,10 @@ where
         is_small_turn: false,
         is_bulk_turn: false,
     })
+}
+
+fn pool_for<M>(plan: &CorePlan<M>) -> BlockPool {
+    BlockPool::with_keeper(plan.prefaulter.clone()).with_counters(plan.mesh.counters.clone())
 }
 
 fn net_for<M: Send + 'static>(plan: &CorePlan<M>, pool: BlockPool) -> Net {

@@ -156,6 +156,13 @@ impl ShardConfig {
             .count()
     }
 
+    /// Returns a number that is the same for all shards in the data directory of `shard`.
+    pub(super) fn device_of(&self, shard: ShardId) -> usize {
+        let directory = self.log_dirs.get(usize::from(shard.0));
+        let first = self.log_dirs.iter().position(|it| Some(it) == directory);
+        first.unwrap_or(0)
+    }
+
     /// Creates a standalone configuration with Kafka's defaults.
     pub fn new(
         node: NodeId,
@@ -211,7 +218,9 @@ impl ShardConfig {
         let slots = number("max.incremental.fetch.session.cache.slots");
         if let Some(slots) = slots {
             let shards = self.shards.len().max(1);
-            self.defaults.fetch_sessions = (slots as usize).div_ceil(shards);
+            // A consumer has a session for each broker id, and all may land on a few shards.
+            let min = FETCH_SESSIONS_MAX.min(slots as usize);
+            self.defaults.fetch_sessions = (slots as usize).div_ceil(shards).max(min);
         }
         self.groups = group_config(&broker);
         self.connections = ConnectionLimits {

@@ -1,8 +1,8 @@
 //! The broker under test: shards over the simulated driver.
 
-use thalweg_base::{ByteCount, NodeId, ShardId};
+use thalweg_base::{ByteCount, NodeId, ReadingValue, ShardId};
 use thalweg_journal::Settings;
-use thalweg_runtime::sim;
+use thalweg_runtime::{Machine, sim};
 use thalweg_shard::{Addresses, Shard, ShardConfig, ShardError};
 
 pub type World = sim::World<Shard>;
@@ -43,4 +43,19 @@ pub fn boot(
     config: &ShardConfig,
 ) -> Result<(), Failure> {
     world.boot(cores, dies_at, |boot| Shard::open(boot, config.clone()))
+}
+
+/// Returns a counter or gauge of each of the `shards` that is running.
+pub fn metric_by_shard(world: &World, shards: u16, name: &str) -> Vec<u64> {
+    let value = |shard: &Shard| {
+        let mut readings = Vec::new();
+        shard.readings(&mut readings);
+        let reading = readings.iter().find(|it| it.metric.name == name);
+        match reading.map(|it| &it.value) {
+            Some(ReadingValue::Whole(value)) => *value,
+            other => panic!("{name} is {other:?}"),
+        }
+    };
+    let running = (0..shards).filter_map(|shard| world.machine(ShardId(shard)));
+    running.map(value).collect()
 }

@@ -46,7 +46,9 @@ impl Broker {
         let machine = self.world.machine(ShardId::ZERO).expect("it is up");
         let metadata = machine.known_metadata().expect("it has started");
         let is_on = |index: &u32| metadata.partition(topic, *index).unwrap().shard.0 == shard;
-        (0..2).find(is_on).expect("each shard has one") as i32
+        (0..u32::from(self.shards))
+            .find(is_on)
+            .expect("each shard has one") as i32
     }
 
     /// Sends a request, and returns the time until its response.

@@ -24,6 +24,7 @@ mod large_responses;
 mod limits;
 mod listener_updates;
 mod loggers;
+mod many_shards;
 mod memory;
 mod metadata;
 mod mirror_append;

@@ -106,6 +106,7 @@ pub fn run_hiding(seed: u64, plant: Option<Plant>, hide: Option<Hide>) -> Report
     run.heal();
     run.progress_phase();
     let ends = run.reading_phase();
+    run.check_cache();
     run.check(&ends);
     run.report()
 }
@@ -206,6 +207,7 @@ impl Run {
             Some(Notice::Timer(LAST_READER)) => self.act_last(),
             Some(Notice::Timer(number)) if number >= CHAOS => {
                 let (_, chaos) = self.swarm.chaos[(number - CHAOS) as usize];
+                self.check_cache();
                 self.inject(chaos);
             }
             Some(Notice::Timer(client)) => self.act(client as usize),
@@ -232,6 +234,20 @@ impl Run {
         if expects {
             let what = format!("no reply on {socket:?}: closed, though nothing has disturbed it");
             self.history.violate(what);
+        }
+    }
+
+    /// Checks that the shards' caches together stay within their budget.
+    fn check_cache(&mut self) {
+        let share = self.swarm.cache.0;
+        let limits =
+            boot::metric_by_shard(&self.world, self.swarm.shards, "thalweg_cache_limit_bytes");
+        if limits.iter().any(|limit| *limit > share) {
+            self.history.tally.hit("cache: borrowed");
+        }
+        if limits.iter().sum::<u64>() > share * u64::from(self.swarm.shards) {
+            self.history
+                .violate(format!("caches of {limits:?} with shares of {share}"));
         }
     }
 

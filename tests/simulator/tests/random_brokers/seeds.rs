@@ -13,6 +13,7 @@ use thalweg_runtime::sim::{Plant, Tally};
 
 /// The kinds of faults and events. A full run fails if any of them occurs too rarely.
 const KINDS: &[&str] = &[
+    "cache: borrowed",
     "clock: jump",
     "connection: moved",
     "disk: bad sector read",

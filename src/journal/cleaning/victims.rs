@@ -1,0 +1,96 @@
+//! The search for segments to clean, which examines one slice of the segments at a time.
+
+use crate::index::catalog::Segment;
+use crate::write::writer::Writer;
+
+use super::cleaner::Cleaner;
+use super::phase::Victims;
+
+/// A segment is always cleaned when less than 1/10 of it is live.
+const ALWAYS_CLEAN_BELOW_ONE_IN: u64 = 10;
+/// Any segment may be cleaned when more than 1/3 of all sealed ones is dead, and there are 2 at
+/// least.
+const DEAD_SHARE: u64 = 3;
+const SEALED_MIN: usize = 2;
+
+impl Cleaner {
+    /// Examines the next slice of segments.
+    pub fn continue_search(&mut self, writer: &mut Writer) {
+        let slice = self.search.scan.next_slice(&mut writer.catalog);
+        let length = |segment: &Segment| segment.file_bytes(writer.settings.segment_bytes);
+        let mut sparsest = self.sparsest(writer);
+        for (_, segment) in writer.catalog.segments.range(slice) {
+            if !self.is_candidate(segment, writer) {
+                continue;
+            }
+            let whole = length(segment);
+            self.search.segments += 1;
+            self.search.file_bytes += whole;
+            self.search.dead_bytes += whole.saturating_sub(segment.live_bytes);
+            if sparsest.is_none_or(|it| segment.live_bytes * length(it) < it.live_bytes * whole) {
+                sparsest = Some(segment);
+            }
+        }
+        self.search.sparsest = sparsest.map(|segment| segment.number);
+    }
+
+    /// Ends a complete search. The victims are the segment with the lowest live share, if it is
+    /// sparse or total waste is high, and the sparse segments that follow it.
+    pub fn select_victims(&mut self, writer: &Writer) -> Option<Victims> {
+        let sparsest = self.sparsest(writer);
+        let found = std::mem::take(&mut self.search);
+        let sparsest = sparsest?;
+        let whole = sparsest.file_bytes(writer.settings.segment_bytes);
+        let sparse = sparsest.live_bytes < whole / ALWAYS_CLEAN_BELOW_ONE_IN;
+        let much_is_dead =
+            found.segments >= SEALED_MIN && found.dead_bytes > found.file_bytes / DEAD_SHARE;
+        // Padding, footers and checkpoints limit how dense a segment can get, so a half-live
+        // segment would be cleaned forever.
+        let wasteful = much_is_dead && sparsest.live_bytes < whole / 2;
+        (sparse || wasteful).then(|| self.with_neighbours(sparsest, writer))
+    }
+
+    /// Returns the sparsest segment so far, unless it was freed or excluded since its slice.
+    fn sparsest<'a>(&self, writer: &'a Writer) -> Option<&'a Segment> {
+        let segment = writer.catalog.segments.get(&self.search.sparsest?);
+        segment.filter(|segment| self.is_candidate(segment, writer))
+    }
+
+    fn is_candidate(&self, segment: &Segment, writer: &Writer) -> bool {
+        segment.number < writer.replay_from()
+            && segment.parts > 0
+            && !self.is_excluded(segment, writer)
+    }
+
+    /// Returns whether a segment is left to the sorter, is unreadable, or awaits a rewrite.
+    fn is_excluded(&self, segment: &Segment, writer: &Writer) -> bool {
+        let is_sortable =
+            segment.footer.is_some() && segment.is_sortable(writer.settings.segment_bytes);
+        is_sortable && writer.is_sorting()
+            || self.stuck.contains(&segment.number)
+            || self.exempt_segments.contains(&segment.number) && !writer.files.is_disk_full()
+    }
+
+    /// Extends the victim range over the following sparse segments, so that the states of split
+    /// streams are staged once for all. Their live data must fit in half a segment, so that
+    /// cleaning frees more than it uses.
+    fn with_neighbours(&self, sparsest: &Segment, writer: &Writer) -> Victims {
+        let whole = writer.settings.segment_bytes.0;
+        let following = sparsest.number + 1..writer.replay_from();
+        let (mut last, mut live) = (sparsest.number, sparsest.live_bytes);
+        for (number, segment) in writer.catalog.segments.range(following) {
+            live += segment.live_bytes;
+            let length = segment.file_bytes(writer.settings.segment_bytes);
+            let is_sparse =
+                segment.live_bytes < length / ALWAYS_CLEAN_BELOW_ONE_IN && live <= whole / 2;
+            if !is_sparse || self.is_excluded(segment, writer) {
+                break;
+            }
+            last = *number;
+        }
+        Victims {
+            first: sparsest.number,
+            last,
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The budgets of a broker with 1, 8 and 32 shards.
+
+use super::*;
+
+const CACHE_BYTES: u64 = 16 << 20;
+const VALUE_BYTES: usize = 60_000;
+
+/// Starts a broker with one partition of "t" on each shard.
+fn start(shards: u16, change: fn(&mut ShardConfig)) -> Broker {
+    let mut broker = Broker::start_with(shards, change);
+    broker.create_topic("t", shards.into());
+    broker
+}
+
+fn divide_cache(config: &mut ShardConfig) {
+    let share = ByteCount(CACHE_BYTES / config.shards.len() as u64);
+    config.journal = boot::journal(ByteCount::mib(4), share);
+}
+
+fn write(broker: &mut Broker, shard: u16, bytes: u64) {
+    let socket = broker.connect();
+    let partition = broker.partition_on("t", shard);
+    for _ in 0..bytes / VALUE_BYTES as u64 {
+        let response = broker.produce(socket, "t", partition, &[7; VALUE_BYTES]);
+        assert_eq!(response.error_code, 0);
+    }
+}
+
+fn cached(broker: &Broker) -> Vec<u64> {
+    let cached = boot::metric_by_shard(&broker.world, broker.shards, "thalweg_cache_bytes");
+    assert!(cached.iter().sum::<u64>() <= CACHE_BYTES, "{cached:?}");
+    cached
+}
+
+#[test]
+fn with_many_shards_a_busy_one_borrows_cache_until_the_others_are_busy() {
+    for shards in [8, 32] {
+        let mut broker = start(shards, divide_cache);
+        let share = CACHE_BYTES / u64::from(shards);
+
+        write(&mut broker, 0, CACHE_BYTES);
+        let alone = cached(&broker);
+        for _ in 0..2 {
+            for shard in 1..shards {
+                write(&mut broker, shard, share);
+                cached(&broker);
+            }
+            broker.advance(Span::seconds(10));
+        }
+        let together = cached(&broker);
+
+        assert!(alone[0] > CACHE_BYTES / 4, "{alone:?}");
+        let is_fair = |bytes: &u64| (share / 2..=share).contains(bytes);
+        assert!(together.iter().all(is_fair), "{together:?}");
+    }
+}
+
+/// Lets every shard read from the disk beside a producer, and returns how many operations waited.
+fn device_waits(change: fn(&mut ShardConfig)) -> u64 {
+    let mut broker = start(8, change);
+    (0..8).for_each(|shard| write(&mut broker, shard, 1 << 20));
+    broker.world.crash(true);
+    broker.boot(8);
+    let sockets = [(); 8].map(|()| broker.connect());
+    let slow = DiskFaults {
+        latency_max: Span::millis(10),
+        ..DiskFaults::NONE
+    };
+    broker.world.disks().for_each(|disk| disk.set_faults(slow));
+    broker.produce(sockets[0], "t", 0, b"new");
+    for (partition, socket) in (0..).zip(sockets) {
+        broker.send(socket, &fetch_of(&[("t", partition, 0)], 0, 0), 11);
+    }
+    for socket in sockets {
+        let (_, response) = broker.reply::<FetchRequest>(socket, 11);
+        let records = &response.responses[0].partitions[0].records;
+        assert_eq!(values_in(records.as_ref())[0], [7; VALUE_BYTES]);
+    }
+    let waits = boot::metric_by_shard(
+        &broker.world,
+        broker.shards,
+        "thalweg_journal_background_waits_total",
+    );
+    waits.iter().sum()
+}
+
+#[test]
+fn with_many_shards_reads_wait_only_for_those_in_the_same_data_directory() {
+    let together = device_waits(divide_cache);
+    let apart = device_waits(|config| {
+        divide_cache(config);
+        config.log_dirs = (0..8).map(|disk| format!("disk-{disk}")).collect();
+    });
+
+    assert!(together > 0);
+    assert_eq!(apart, 0);
+}
+
+#[test]
+fn with_many_shards_each_has_the_default_number_of_fetch_sessions() {
+    for shards in [1, 8, 32] {
+        let mut broker = start(shards, |config| config.apply(Arc::default()));
+        let socket = broker.connect_to(0);
+        let partition = broker.partition_on("t", 0);
+        let request = fetch_of(&[("t", partition, 0)], 0, 1).with_session_epoch(0);
+
+        let ids = (0..1_010).map(|_| broker.call(socket, &request, 11).session_id);
+
+        assert_eq!(ids.filter(|id| *id != 0).count(), 1_000, "{shards} shards");
+    }
+}
