@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::prefault::{Prefaulter, Reserve, SLAB_BYTES, SLAB_PIECES, Urgency};
 use super::raw::{HUGE, Raw, SIZES, Size};
 use super::stack::Stack;
-use thalweg_base::limits::FRAME_BYTES_MAX;
+use thalweg_base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX};
 
 /// Maximum idle bytes in the free lists, and again in the remote-free stacks. It covers all chunks
 /// of a maximum-size request. With 64 MiB, a third of them was unmapped and faulted in again per
@@ -125,6 +125,11 @@ impl Pool {
         // SAFETY: this is the owner thread, and no other borrow of `lists` is alive: none outlives
         // the method that makes it, and none calls back.
         let lists = unsafe { &mut *self.lists.get() };
+        if SIZES[index] == HUGE
+            && let Some(surplus) = self.take_surplus(lists)
+        {
+            return surplus;
+        }
         if lists.free[index].is_empty() {
             self.collect(lists, index);
         }
@@ -166,6 +171,16 @@ impl Pool {
         lists.small_paged.addresses.remove(at);
         reserve.free(used);
         ready
+    }
+
+    /// Takes a prefaulted allocation if more than `READY_BYTES_MAX` are unused. A cache that grows
+    /// after one has shrunk would otherwise fill from the free list, and leave the memory that it
+    /// has claimed here, outside every budget.
+    fn take_surplus(&self, lists: &mut FreeLists) -> Option<Raw> {
+        let reserve = self.reserve.as_ref()?;
+        reserve.take_ready(|raw| lists.ready.push(raw));
+        let has_surplus = lists.ready.len() * HUGE > READY_BYTES_MAX.as_usize();
+        lists.ready.pop_if(|_| has_surplus)
     }
 
     /// Takes a prefaulted allocation of `HUGE` bytes.
@@ -307,6 +322,25 @@ mod tests {
         // SAFETY: this thread is the owner, and no other borrow is alive.
         let lists = unsafe { (*pool.lists.get()).bytes };
         assert_eq!(lists, IDLE_BYTES_MAX);
+    }
+
+    #[test]
+    fn prefaulted_memory_does_not_pile_up_while_a_cache_grows_and_shrinks() {
+        let pool = Arc::new(Pool::with_prefaulter(
+            Prefaulter::start().expect("a thread"),
+        ));
+
+        for _ in 0..10 {
+            let claimed = (0..16).map(|_| Raw::new(Size::for_bytes(HUGE)));
+            // SAFETY: no other thread has the pool, and no other borrow is alive.
+            unsafe { (*pool.lists.get()).ready.extend(claimed) };
+            let cache: Vec<Raw> = (0..16).map(|_| pool.take(HUGE)).collect();
+            cache.into_iter().for_each(|raw| pool.put(raw));
+        }
+
+        // SAFETY: as above.
+        let unused = unsafe { (*pool.lists.get()).ready.len() };
+        assert_eq!(unused * HUGE, READY_BYTES_MAX.as_usize());
     }
 
     #[test]
