@@ -1,10 +1,10 @@
-//! A blocking client for any Kafka-protocol broker.
+//! A client for any Kafka-protocol broker.
 //!
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
 //! leaders, coordinators, producing and consuming, the classic group protocol, admin requests.
 //! Must not know: the broker's modules, how flags are parsed.
-//! May use: `base`, `wire`, `access`, `tls`, `mirror` (which it drives). Used by: `load`,
-//! `console`, `server`, `cli`.
+//! May use: `base`, `wire`, `access`, `tls`. Used by: `mirror`, `load`, `console`, `server`,
+//! `cli`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
@@ -13,6 +13,7 @@
 //! `compat` has a process-wide one.
 //!
 //! Start reading at `Connector`, then `Client`, `Cluster`, `Producer`, `Consumer` and `Admin`.
+//! Those block. `nonblocking` sends the same `requests` to many brokers at once.
 
 mod client;
 mod connector;
@@ -48,7 +49,8 @@ mod membership;
 pub mod admin;
 pub mod values;
 
-mod mirror_driver;
+pub mod compare;
+pub mod nonblocking;
 
 #[doc(hidden)]
 pub mod compat;
@@ -73,7 +75,6 @@ pub use failures::{Interface, shown, waits};
 pub use leaders::{Leaders, metadata_request};
 pub use login::LOGIN_FAILED;
 pub use membership::Membership;
-pub use mirror_driver::MirrorDriver;
 pub use node_numbers::NodeNumbers;
 pub use pool::Pool;
 pub use producer::{Producer, ProducerConfig, ProducerRecord};

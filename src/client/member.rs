@@ -8,19 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::requests::{self, by_topic};
 use crate::{NEWEST, text};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
 use thalweg_wire::membership::{PartitionOf, RANGE};
 use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use thalweg_wire::messages::{
-    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetFetchRequest, SyncGroupRequest, TopicName,
+    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitResponse,
+    OffsetFetchRequest, SyncGroupRequest,
 };
 
 /// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
@@ -180,19 +178,10 @@ impl GroupMember {
         coordinator: &mut C,
         offsets: impl IntoIterator<Item = (PartitionOf, i64)>,
     ) -> Result<i16, C::Error> {
-        let partitions = offsets.into_iter().map(|((topic, index), offset)| {
-            let partition = OffsetCommitRequestPartition::default().with_partition_index(index);
-            (topic, partition.with_committed_offset(offset))
-        });
-        let topics = by_topic(partitions, |name, partitions| {
-            let topic = OffsetCommitRequestTopic::default().with_name(name);
-            topic.with_partitions(partitions)
-        });
-        let request = OffsetCommitRequest::default()
-            .with_group_id(coordinator.group_id())
+        let offsets = offsets.into_iter().map(|(at, offset)| (at, offset, ""));
+        let request = requests::commit(coordinator.group_id(), offsets)
             .with_generation_id_or_member_epoch(self.generation)
-            .with_member_id(text(&self.member_id))
-            .with_topics(topics);
+            .with_member_id(text(&self.member_id));
         let first_error = |reply: &OffsetCommitResponse| {
             let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
             let mut codes = partitions.map(|it| it.error_code);
@@ -255,17 +244,4 @@ pub fn committed<C: GroupCoordinator>(
         }
     }
     Ok(found)
-}
-
-/// Groups `partitions` by topic name, and builds a request's entry for each topic.
-fn by_topic<P, T>(
-    partitions: impl IntoIterator<Item = (String, P)>,
-    build: impl Fn(TopicName, Vec<P>) -> T,
-) -> Vec<T> {
-    let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().push(partition);
-    }
-    let entry = |(name, partitions): (String, _)| build(TopicName(text(&name)), partitions);
-    topics.into_iter().map(entry).collect()
 }

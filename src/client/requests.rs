@@ -1,22 +1,41 @@
 //! Builders of the requests that several callers send, each at a version of its choice.
 
+use std::collections::BTreeMap;
+
 use uuid::Uuid;
 
 use crate::admin::configs::TOPIC;
 use crate::admin::{ADMIN_TIMEOUT_MS, TopicCounts};
 use crate::text;
+use thalweg_wire::membership::PartitionOf;
+use thalweg_wire::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg_wire::messages::{
-    BrokerId, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
-    DescribeConfigsRequest, FetchRequest, GroupId, InitProducerIdRequest, ListOffsetsRequest,
-    TopicName,
+use thalweg_wire::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
 };
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use thalweg_wire::messages::{
+    AlterShareGroupOffsetsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
+    DescribeUserScramCredentialsRequest, FetchRequest, GroupId, InitProducerIdRequest,
+    ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+};
+use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
 
 /// The replica id of a client that is not a broker.
 const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 /// Builds a request for topics that all have the same counts and configs.
 pub fn create_topics(
@@ -54,13 +73,134 @@ pub fn topic_configs<'a>(
     topics: impl IntoIterator<Item = &'a str>,
     keys: &[&str],
 ) -> DescribeConfigsRequest {
-    let resources = topics.into_iter().map(|name| {
+    describe_configs(TOPIC, topics, Some(keys))
+}
+
+/// Builds a request for some `keys`, or all, of resources of one kind.
+pub fn describe_configs<'a>(
+    kind: i8,
+    names: impl IntoIterator<Item = &'a str>,
+    keys: Option<&[&str]>,
+) -> DescribeConfigsRequest {
+    let resources = names.into_iter().map(|name| {
         DescribeConfigsResource::default()
-            .with_resource_type(TOPIC)
+            .with_resource_type(kind)
             .with_resource_name(text(name))
-            .with_configuration_keys(Some(keys.iter().copied().map(text).collect()))
+            .with_configuration_keys(keys.map(|it| it.iter().copied().map(text).collect()))
     });
     DescribeConfigsRequest::default().with_resources(resources.collect())
+}
+
+/// Builds the part of IncrementalAlterConfigs that changes one resource.
+pub fn alteration<'a>(
+    kind: i8,
+    name: &str,
+    set: impl IntoIterator<Item = (&'a String, &'a String)>,
+    unset: &[String],
+) -> AlterConfigsResource {
+    let change = |key: &str, operation, value| {
+        AlterableConfig::default()
+            .with_name(text(key))
+            .with_config_operation(operation)
+            .with_value(value)
+    };
+    let set = set
+        .into_iter()
+        .map(|(key, value)| change(key, SET, Some(text(value))));
+    let unset = unset.iter().map(|key| change(key, DELETE, None));
+    AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configs(set.chain(unset).collect())
+}
+
+/// Builds a request that raises the partition counts of topics.
+pub fn create_partitions(counts: &[(impl AsRef<str>, i32)]) -> CreatePartitionsRequest {
+    let topics = counts.iter().map(|(name, count)| {
+        CreatePartitionsTopic::default()
+            .with_name(TopicName(text(name.as_ref())))
+            .with_count(*count)
+            .with_assignments(None)
+    });
+    CreatePartitionsRequest::default()
+        .with_topics(topics.collect())
+        .with_timeout_ms(ADMIN_TIMEOUT_MS)
+}
+
+/// Builds a request for all users. If its list were null, Kafka would not respond with a denial.
+pub fn describe_users() -> DescribeUserScramCredentialsRequest {
+    DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()))
+}
+
+/// Builds a request for all offsets of several groups, from version 8 on (KIP-709).
+pub fn group_offsets(groups: impl Iterator<Item = GroupId>) -> OffsetFetchRequest {
+    let all_topics = OffsetFetchRequestGroup::default().with_topics(None);
+    let groups = groups.map(|id| all_topics.clone().with_group_id(id));
+    OffsetFetchRequest::default().with_groups(groups.collect())
+}
+
+/// Builds a commit of offsets and their metadata, without a member and without leader epochs.
+pub fn commit<'a>(
+    group: GroupId,
+    offsets: impl Iterator<Item = (PartitionOf, i64, &'a str)>,
+) -> OffsetCommitRequest {
+    let partitions = offsets.map(|((topic, index), offset, metadata)| {
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(index)
+            .with_committed_offset(offset)
+            .with_committed_metadata(Some(text(metadata)));
+        (topic, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = OffsetCommitRequestTopic::default().with_name(name);
+        topic.with_partitions(partitions)
+    });
+    OffsetCommitRequest::default()
+        .with_group_id(group)
+        .with_topics(topics)
+}
+
+pub fn share_offsets(
+    groups: impl IntoIterator<Item = GroupId>,
+) -> DescribeShareGroupOffsetsRequest {
+    let groups = groups.into_iter().map(|id| GroupToDescribe {
+        group_id: id.0,
+        ..Default::default()
+    });
+    DescribeShareGroupOffsetsRequest {
+        groups: groups.collect(),
+        ..Default::default()
+    }
+}
+
+pub fn alter_share_offsets(
+    group: GroupId,
+    starts: impl IntoIterator<Item = (PartitionOf, i64)>,
+) -> AlterShareGroupOffsetsRequest {
+    let partitions = starts.into_iter().map(|((topic, index), offset)| {
+        let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset);
+        (topic, partition.with_partition_index(index))
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(name);
+        topic.with_partitions(partitions)
+    });
+    AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group)
+        .with_topics(topics)
+}
+
+/// Groups `partitions` by topic name, and builds a request's entry for each topic.
+pub(crate) fn by_topic<P, T>(
+    partitions: impl IntoIterator<Item = (String, P)>,
+    build: impl Fn(TopicName, Vec<P>) -> T,
+) -> Vec<T> {
+    let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        topics.entry(topic).or_default().push(partition);
+    }
+    let entry = |(name, partitions): (String, _)| build(TopicName(text(&name)), partitions);
+    topics.into_iter().map(entry).collect()
 }
 
 pub fn delete_group(group: &str) -> DeleteGroupsRequest {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::batches::{Batch, Reader, time_for, with_header};
-use crate::compare::{Comparison, Pair, Readers};
+use crate::compare::{Pair, compare_range};
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets, produce};
@@ -21,10 +21,11 @@ use crate::reverse::check_prefix;
 use crate::run::interrupted;
 use crate::state::{self, Change, Key, Promotion, WayBack};
 use crate::tasks::{Context, check_code, some_of};
-use crate::{RunOptions, Snapshot, TopicProgress, TopicState};
+use crate::{OnProgress, RunOptions, Snapshot, TopicProgress, TopicState};
 use thalweg_base::failure::Failure;
+use thalweg_client::requests;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
-use thalweg_wire::messages::InitProducerIdRequest;
 
 /// The most partitions that are copied at once, each with one fetch in memory.
 const PARTITIONS_AT_ONCE: usize = 100;
@@ -51,7 +52,11 @@ struct Transfer<'a> {
 ///
 /// # Errors
 /// No selected topic is promoted. With `until_caught_up`, a topic is stopped.
-pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Failure> {
+pub async fn run_back(
+    net: &dyn Network,
+    options: &RunOptions,
+    on_progress: OnProgress<'_>,
+) -> Result<(), Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
     let mut situation = context.retry(async || clusters.read(&[]).await).await?;
@@ -69,7 +74,7 @@ pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Fai
         return Err(Failure::failed(message));
     }
     report_new_topics(&context, &situation, options);
-    let (mut reports, mut read_at) = (Reports::new(context), context.now());
+    let (mut reports, mut read_at) = (Reports::new(context, on_progress), context.now());
     while !net.is_stopping() {
         back.round(&situation).await;
         let snapshot = reports.progress(back.snapshot.clone());
@@ -257,8 +262,13 @@ impl<'a> Back<'a> {
         if let Some(way) = self.ways.get(&key).filter(|it| it.producer_id >= 0) {
             return Ok(WayBack { offset, ..*way });
         }
-        let request = InitProducerIdRequest::default().with_transactional_id(None);
+        let request = requests::init_producer_id();
         let response = self.clusters.source.call(1..=4, request).await?;
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            let message = "the mirror's user needs Write on the source's topics, and before Kafka \
+                           2.8 IdempotentWrite; remove any ACL that stops their producers";
+            return Err(Failure::failed(message));
+        }
         check_code(
             response.error_code,
             None,
@@ -360,13 +370,8 @@ async fn check_unchanged(
             "{route} was truncated from offset {known} to {end}"
         )));
     }
-    let mut comparison = Comparison::for_truncation();
-    if end <= target_end {
-        comparison
-            .read(&mut Readers::new(context, pair, unknown, None))
-            .await?;
-    }
-    if end > target_end || comparison.outcome.equal < (end - known) as u64 {
+    if end > target_end || compare_range(context, pair, unknown).await?.equal < (end - known) as u64
+    {
         return Err(Failure::failed(format!(
             "{route} has records from offset {known} on that are not the promoted topic's. \
              {ALTERNATIVE}"

@@ -6,22 +6,25 @@ use std::sync::Arc;
 use crate::RunOptions;
 use crate::access::{self, Grant, Grants, Kind};
 use crate::batches::Reader;
-use crate::client::{Client, Route, Topology};
 use crate::configs::{Described, NewTopic, create_topics, of_broker, request_bytes_max};
 use crate::copies::{Clusters, Situation};
-use crate::groups::{Listing, fetch_offsets};
+use crate::groups::offsets_by_group;
+use crate::later_writes::later_writes;
 use crate::network::Network;
+use crate::options::is_internal;
 use crate::partitions::{Bound, all_offsets};
 use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC};
-use crate::state::{Parts, STATE_TOPIC, State, TopicState, state_topic};
+use crate::readiness::{Readiness, Severity};
+use crate::routing::{Client, Route, Topology};
+use crate::selection::add_hidden;
+use crate::state::{STATE_TOPIC, TopicState, state_topic};
 use crate::tasks::{Context, about, check_code, is_unsupported, some_of};
-use crate::topics::{check_state, exists_already, uncopied_configs};
+use crate::topics::check_state;
 use thalweg_access::acl::{CLUSTER_NAME, Operation, ResourceType};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_wire::messages::DescribeUserScramCredentialsRequest;
-use thalweg_wire::mirror::MirrorState;
+use thalweg_client::requests;
 
 /// The `delete.retention.ms` below which a short pause of the mirror can miss a tombstone.
 const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
@@ -33,28 +36,22 @@ pub struct CheckReport {
     pub partitions: usize,
     pub offsets: i64,
     pub groups: usize,
-    /// What would not be copied.
+    /// What would not be copied, or would keep a topic from being promoted.
     pub problems: Vec<String>,
     /// What the operator must know or do.
     pub warnings: Vec<String>,
 }
 
-/// Checks both clusters for a `run` with these options.
+/// Checks both clusters for a `run` with these options, and for the promotion after it. Without
+/// `--topics` and `--exclude`, it takes those of the last runs.
 ///
 /// # Errors
 /// A cluster cannot be read at all.
 pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckReport, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
-    let read = async || clusters.read_without_state(&[]).await;
-    let (mut situation, mut report) = (context.retry(read).await?, CheckReport::default());
-    let read = async || State::read(&mut clusters.target, Parts::All).await;
-    match context.retry(read).await {
-        Ok(state) => situation.state = state,
-        Err(failure) => report.problems.push(failure.message),
-    }
-    let names = situation.source.topology.topics.keys();
-    let names = Vec::from_iter(names.filter(|it| options.topics.contains(it)).cloned());
+    let mut report = CheckReport::default();
+    let (situation, names) = report.select(&mut clusters, options).await?;
     let new = report
         .check_topics(&clusters, &situation, &names, options.keep)
         .await;
@@ -73,17 +70,17 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
     report
         .problems
         .extend(failures.filter_map(Result::err).map(|it| it.message));
-    let (target, names) = (
-        &mut clusters.target,
-        Vec::from_iter(names.iter().map(|it| &**it)),
-    );
-    report.note_all(permissions::on_topics(target, &names, &ON_COPIES).await);
+    let target = &mut clusters.target;
+    let listed = Vec::from_iter(names.iter().map(|it| &**it));
+    report.note_all(permissions::on_topics(target, &listed, &ON_COPIES).await);
     report.note_all(permissions::on_topics(target, &[STATE_TOPIC], &ON_STATE_TOPIC).await);
     if !options.skips_groups {
-        report
-            .check_groups(&mut clusters, &situation, options)
-            .await;
+        let checked = report.check_groups(target, &situation, &names).await;
+        report.note_all(checked);
     }
+    report
+        .check_promotion(&mut clusters, &situation, &names, options)
+        .await;
     let checked = report
         .check_access(&mut clusters, &situation, options)
         .await;
@@ -94,6 +91,8 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
             .err()
             .map(|it| format!("users were not checked: {}", it.message)),
     );
+    let mut seen = BTreeSet::new();
+    report.problems.retain(|it| seen.insert(it.clone()));
     Ok(report)
 }
 
@@ -105,6 +104,77 @@ impl CheckReport {
     fn note_all(&mut self, problems: Result<Vec<String>, Failure>) {
         self.problems
             .extend(problems.unwrap_or_else(|it| vec![it.message]));
+    }
+
+    /// Reads both clusters, and returns the source's selected topics. It warns of the others.
+    async fn select(
+        &mut self,
+        clusters: &mut Clusters<'_>,
+        options: &RunOptions,
+    ) -> Result<(Situation, Vec<Arc<str>>), Failure> {
+        let context = clusters.context;
+        let mut situation = match context.retry(async || clusters.read(&[]).await).await {
+            Ok(situation) => situation,
+            Err(failure) => {
+                self.problems.push(failure.message);
+                clusters.read_without_state(&[]).await?
+            }
+        };
+        let source = &mut situation.source.topology;
+        let add = async || add_hidden(&mut clusters.source, source, Vec::new(), |_| true).await;
+        context.retry(add).await?;
+        let mut names = situation.names_or_selected(&[]);
+        let topics = &situation.source.topology.topics;
+        if options.topics.patterns != [None, None] || situation.selected.current.is_empty() {
+            situation.selected.current = vec![options.topics.clone()];
+            names = topics.keys().cloned().collect();
+            names.retain(|it| options.topics.contains(it));
+        }
+        names.retain(|it| topics.contains_key(it));
+        let others = topics.keys().filter(|it| !is_internal(it));
+        let others = some_of(others.filter(|it| names.binary_search(it).is_err()));
+        if !others.is_empty() {
+            self.warnings
+                .push(format!("these topics are not selected: {others}"));
+        }
+        // No topic has this name, so only a permission for all topics applies to it.
+        let probe = clusters.source.topology_of(&["*"]).await;
+        let acls = access::describe(&mut clusters.source, Kind::Acls).await;
+        if acls.is_err() || !probe.is_ok_and(|it| it.topics.values().all(|it| !it.is_hidden())) {
+            let warning = "topics may be hidden, because the mirror's user may not describe all \
+                           topics and ACLs of the source; compare their number with the source's";
+            self.warnings.push(warning.to_owned());
+        }
+        Ok((situation, names))
+    }
+
+    /// Adds what `promote` would refuse or report once the producers have stopped.
+    async fn check_promotion(
+        &mut self,
+        clusters: &mut Clusters<'_>,
+        situation: &Situation,
+        names: &[Arc<str>],
+        options: &RunOptions,
+    ) {
+        let mut readiness = Readiness::new(clusters.context, options);
+        readiness
+            .assess_with_retries(clusters, situation, names)
+            .await;
+        let has_run = !situation.names_or_all(&[]).is_empty();
+        for (_, severity, failure) in readiness.found.obstacles() {
+            if severity >= Severity::Unknown {
+                self.problems.push(failure.message.clone());
+            } else if severity == Severity::Uncopied && has_run {
+                self.warnings.push(failure.message.clone());
+            }
+        }
+        for (name, note) in &readiness.found.notes {
+            self.warnings.push(format!("{name}: {note}"));
+        }
+        let views = [&situation.source, &situation.target];
+        for (_, failure) in later_writes(clusters.context, views, &situation.state, names).await {
+            self.problems.push(failure.message);
+        }
     }
 
     /// Checks the source's topics, and returns those that would be created on the target.
@@ -152,13 +222,7 @@ impl CheckReport {
         let configs = situation.source.configs_of(name)?;
         let routes = situation.source.topology.routes(name)?;
         self.partitions += routes.len();
-        let checked = self
-            .check_records(
-                context,
-                &routes,
-                configs.retention("retention.ms").filter(|_| !keep),
-            )
-            .await;
+        let checked = self.check_records(context, &routes).await;
         self.note(checked);
         if !situation.target.topology.topics.contains_key(name) {
             return Ok(Some(NewTopic {
@@ -167,25 +231,19 @@ impl CheckReport {
                 configs: configs.for_new_copy(keep),
             }));
         }
-        if situation.has_copy(name) {
-            let copy = situation.copy(name)?;
-            situation.check_continues(&copy)?;
+        if let Ok(copy) = situation.copy(name) {
             check_state(copy.configs.state, copy.promotion).map_err(|it| about(name, it))?;
             let waiting = situation.reported(copy.id, TopicState::Waiting);
-            let reason = situation
-                .stop_of(copy.id)
-                .or(waiting)
-                .filter(|_| copy.promotion.is_none());
-            self.warnings
-                .extend(reason.map(|it| format!("{name}: the mirror last reported: {it}")));
-        } else if situation.target.configs_of(name)?.state != MirrorState::Mirroring {
-            return Err(exists_already(name, Some(configs)));
+            if let Some(reason) = waiting.filter(|_| copy.promotion.is_none()) {
+                self.warnings
+                    .push(format!("{name}: the mirror last reported: {reason}"));
+            }
         }
         Ok(None)
     }
 
     fn check_configs(&mut self, name: &str, configs: &Described, bytes_max: usize) {
-        self.warnings.extend(uncopied_configs(name, configs));
+        self.warnings.extend(configs.remarks(name));
         if configs
             .number("max.message.bytes")
             .is_some_and(|it| it > bytes_max as i64)
@@ -206,68 +264,38 @@ impl CheckReport {
         }
     }
 
-    /// Reads the oldest batch of each partition, where old formats and expired records are.
+    /// Reads the oldest batch of each partition, where old formats are.
     async fn check_records(
         &mut self,
         context: Context<'_>,
         routes: &[Route],
-        retention_ms: Option<i64>,
     ) -> Result<(), Failure> {
         let starts = all_offsets(&context, routes, Bound::LogStart).await?;
         let ends = all_offsets(&context, routes, Bound::HighWatermark).await?;
-        let mut expired = Vec::new();
         for ((route, start), end) in routes.iter().zip(starts).zip(ends) {
             self.offsets += end - start;
             let mut reader = Reader::new(context, route.clone(), start..end.min(start + 1));
             // An empty partition is fetched too, to show that it may be read.
             reader.fetch_more().await?;
             reader.end = end;
-            let age_ms = reader
-                .next()
-                .await?
-                .map(|it| context.net.wall_ms() - it.header.max_timestamp);
-            expired.extend(
-                age_ms
-                    .zip(retention_ms)
-                    .filter(|(age, most)| age > most)
-                    .map(|_| route.index),
-            );
-        }
-        if let Some(route) = routes.first().filter(|_| !expired.is_empty()) {
-            self.warnings.push(format!(
-                "{}: the source still has records past retention.ms, which the target will delete \
-                 (partitions {}); raise retention.ms on the source if they are needed",
-                route.topic,
-                some_of(expired)
-            ));
+            reader.fill().await?;
         }
         Ok(())
     }
 
-    /// Checks that the offsets of all groups can be read, and committed on the target.
+    /// Returns the permissions that are missing to commit the offsets in `names` on the target.
     async fn check_groups(
         &mut self,
-        clusters: &mut Clusters<'_>,
+        target: &mut Client<'_>,
         situation: &Situation,
-        options: &RunOptions,
-    ) {
-        let listing = Listing::read(&clusters.context, &situation.source.topology).await;
-        self.groups = listing.groups.len();
-        let mut copied = Vec::new();
-        for groups in listing.by_request() {
-            let results = fetch_offsets(&clusters.context, &groups, false).await;
-            for (group, result) in groups.into_iter().zip(results) {
-                let mut partitions = result.iter().flat_map(|it| it.keys());
-                if partitions.any(|(topic, _)| options.topics.contains(topic)) {
-                    copied.push(group.name.as_str());
-                }
-                self.note(result.map(drop));
-            }
-        }
-        self.note_all(permissions::on_groups(&mut clusters.target, &copied).await);
-        let needs = [(Operation::Describe, "to list all groups")];
-        self.note_all(permissions::on_cluster(&mut clusters.source, &needs).await);
-        self.problems.extend(listing.failure.map(|it| it.message));
+        names: &[Arc<str>],
+    ) -> Result<Vec<String>, Failure> {
+        let context = target.context;
+        let read = async || offsets_by_group(&context, &situation.source.topology).await;
+        let mut groups = context.retry(read).await?;
+        self.groups = groups.len();
+        groups.retain(|_, offsets| offsets.keys().any(|it| names.binary_search(&it.0).is_ok()));
+        permissions::on_groups(target, &Vec::from_iter(groups.keys().map(|it| &*it.0))).await
     }
 
     async fn check_access(
@@ -280,11 +308,7 @@ impl CheckReport {
         if !options.skips_groups {
             needs.push((Operation::Describe, "to see which groups have members"));
         }
-        let kinds = [
-            (Kind::Acls, options.skips_acls),
-            (Kind::Quotas, options.skips_quotas),
-        ];
-        for (kind, _) in kinds.into_iter().filter(|(_, is_skipped)| !is_skipped) {
+        for kind in Kind::selected(options) {
             let described = access::describe(&mut clusters.source, kind).await;
             let described = described.unwrap_or_else(|failure| {
                 self.problems.push(failure.message);
@@ -294,8 +318,8 @@ impl CheckReport {
                 continue;
             };
             self.warnings
-                .extend(access::remove_fences(&mut grants, &BTreeSet::new()));
-            grants.retain(|it: &Grant, _| it.is_copied(|name| options.topics.contains(name)));
+                .extend(access::remove_uncopied(&mut grants, &BTreeSet::new()));
+            grants.retain(|it: &Grant, _| it.is_copied(|name| situation.selected.requires(name)));
             if kind == Kind::Acls {
                 self.warnings
                     .push(super_users(&clusters.source, &situation.source.topology).await);
@@ -349,7 +373,7 @@ fn first_cluster_acl(copied: &Grants, present: &Grants) -> Option<String> {
 }
 
 async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failure> {
-    let request = DescribeUserScramCredentialsRequest::default().with_users(None);
+    let request = requests::describe_users();
     let response =
         client
             .call(0..=0, request)

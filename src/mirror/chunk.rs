@@ -14,8 +14,8 @@ use bytes::Bytes;
 
 use crate::batches::{Batch, InvalidBatch, Reader, with_header};
 use crate::checkpoint::Checkpoint;
-use crate::client::Route;
 use crate::gap_marker::GapMarker;
+use crate::routing::Route;
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
 use thalweg_wire::batch::{BatchHeader, bare};

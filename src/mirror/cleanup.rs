@@ -2,13 +2,13 @@
 
 use crate::batches::Reader;
 use crate::checkpoint::Checkpoint;
-use crate::client::Route;
 use crate::compare::{Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::Situation;
 use crate::partitions::{Bound, offset_of, partition_size};
+use crate::routing::Route;
 use crate::tasks::Context;
-use crate::validate::{Subject, Survey};
+use crate::validate::Subject;
 use thalweg_base::failure::Failure;
 
 /// What the comparison of a partition's cleanup on both sides has found.
@@ -26,10 +26,10 @@ pub enum Cleanup {
 pub async fn check_log_start(
     context: Context<'_>,
     pair @ Pair { source, target }: &Pair,
-    survey: &Survey,
     configs: &Described,
 ) -> Result<Cleanup, Failure> {
-    let (first, end) = (survey.source.start, survey.target.start);
+    let first = offset_of(&context, source, Bound::LogStart).await?;
+    let end = offset_of(&context, target, Bound::LogStart).await?;
     let mut deleted = Reader::new(context, source.clone(), first..end);
     deleted.fill().await?;
     if deleted.peek().is_none() {
@@ -48,7 +48,7 @@ pub async fn check_log_start(
     }
     if configs.is_compacted() {
         let scope = Scope {
-            end: survey.target.end,
+            end: offset_of(&context, target, Bound::HighWatermark).await?,
             is_compacted: true,
             is_growing: true,
             rate: None,
@@ -96,6 +96,7 @@ pub async fn check_compaction(
     situation: &Situation,
     subject: &Subject,
     checkpoint: &Checkpoint,
+    rate: Option<u64>,
 ) -> Result<Cleanup, Failure> {
     let (target, end) = (&subject.pair.target, checkpoint.offset);
     let needs_all = situation.has_ended_compaction(&situation.copy(&target.topic)?);
@@ -110,7 +111,7 @@ pub async fn check_compaction(
         end,
         is_compacted: true,
         is_growing: true,
-        rate: None,
+        rate,
         retained_ms: None,
     };
     let outcome = compare_all(context, &subject.pair, scope).await?;

@@ -1,22 +1,18 @@
-//! Compares a range of one partition on both sides.
-//!
-//! The sides apply retention and compaction at different times. So one may lack what lies below its
-//! log start, and the records that compaction may remove (see `keys`). What both have must be
-//! equal.
+//! Passes a range of one partition on both sides to a `LogComparison`, and sums up its results.
 
 mod passes;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::batches::{Batch, Reader};
-use crate::client::Route;
 use crate::gap_marker::GapMarker;
-use crate::keys::{DeletedValues, KeyShare, LastRecords};
 use crate::network::Side;
+use crate::routing::Route;
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
-use thalweg_wire::batch::Record;
+use thalweg_client::compare::{
+    Absence, DeletedValues, Head, KeyShare, LogComparison, Logs, Observation,
+};
 
 pub use passes::{Scope, compare_all};
 
@@ -51,26 +47,16 @@ pub struct Outcome {
     pub deleted_on_source: u64,
     /// The records of the source that lie below the target's log start.
     pub deleted_on_target: u64,
-    /// The newest timestamp among those.
-    pub newest_deleted_ms: i64,
     /// Whether the last record of the target so far is one that the source has compacted away.
     pub ends_unmatched: bool,
     /// Whether there were too many keys to check that compaction explains all of `compacted`.
     pub is_incomplete: bool,
 }
 
-/// The decisions of a comparison, which gets the batches of both sides in the order of offsets.
+/// A comparison, which gets the batches of both sides in the order of offsets.
 #[derive(Debug)]
 pub struct Comparison {
-    is_compacted: bool,
-    /// The values that only the source has, and only the target, if keys are checked.
-    extra: Option<[LastRecords; 2]>,
-    /// The source's tombstones, if keys are checked.
-    tombstones: Option<LastRecords>,
-    /// Whether the target lacks one of those, or may have it in a transaction that it has aborted.
-    may_lack_tombstone: bool,
-    /// The end of the last batch of either side.
-    end: i64,
+    logs: LogComparison,
     pub outcome: Outcome,
 }
 
@@ -139,11 +125,7 @@ impl Comparison {
     /// Creates a comparison. With `keys`, it checks that compaction explains what it tolerates.
     pub fn new(is_compacted: bool, keys: Option<KeyShare>) -> Self {
         Self {
-            is_compacted,
-            extra: keys.map(|share| SIDES.map(|_| LastRecords::new(share))),
-            tombstones: keys.map(LastRecords::new),
-            may_lack_tombstone: false,
-            end: 0,
+            logs: LogComparison::new(Logs::SourceAndCopy, is_compacted, keys),
             outcome: Outcome::default(),
         }
     }
@@ -156,141 +138,31 @@ impl Comparison {
 
     pub fn on_step(&mut self, step: &Step) {
         let is_shared = || matches!(&step.batches, [Some(old), Some(new)] if old.equals(new));
-        let is_gap_marker = |it: &mut Batch| GapMarker::of(it).is_some() && !is_shared();
-        let mut copied = step.clone();
-        let [_, on_target] = copied
-            .batches
-            .each_mut()
-            .map(|it| it.take_if(is_gap_marker));
-        self.compare_batches(&copied);
-        self.outcome.ends_unmatched |= on_target.is_some();
-        self.may_lack_tombstone |= on_target.is_some();
-        for (extra, batch) in self.extra.iter_mut().flatten().zip(&step.batches) {
-            batch.iter().for_each(|batch| extra.on_batch(batch));
+        let is_copied = |it: &&Batch| GapMarker::of(it).is_none() || is_shared();
+        let heads = [0, 1].map(|log| Head {
+            log,
+            batch: step.batches[log].as_ref().filter(is_copied),
+            log_start: step.log_starts[log],
+        });
+        let observe = &mut |it| self.outcome.observe(it);
+        self.logs.compare(heads.to_vec(), observe);
+        // The mirror's own marker may have aborted a transaction with a tombstone.
+        let has_gap_marker = step.batches[1].is_some() && heads[1].batch.is_none();
+        self.outcome.ends_unmatched |= has_gap_marker;
+        self.logs.lacks_tombstone[1] |= has_gap_marker;
+        for (log, batch) in step.batches.iter().enumerate() {
+            batch.iter().for_each(|it| self.logs.follow(log, it));
         }
-        if let (Some(tombstones), Some(batch)) = (&mut self.tombstones, &step.batches[0]) {
-            for record in batch.records().into_iter().flatten() {
-                tombstones.on_record(batch, &record, record.value.is_none());
-            }
-            tombstones.on_batch(batch);
-        }
-    }
-
-    fn compare_batches(&mut self, step: &Step) {
-        if let Some(batch) = step.batches.iter().flatten().next() {
-            // Compaction never moves the bounds of a batch.
-            if batch.start() < std::mem::replace(&mut self.end, batch.end()) {
-                return self.differ(Difference::Records(batch.start()));
-            }
-        }
-        let needs_keys = self.extra.iter().flatten().any(|it| !it.is_empty());
-        if let [Some(source), Some(target)] = &step.batches {
-            let kind = |it: &Batch| (it.header.is_transactional(), it.header.is_control());
-            let is_same_transaction = kind(source) == kind(target)
-                && (!kind(source).0 || source.header.producer_id == target.header.producer_id);
-            if source.end() != target.end() || !is_same_transaction {
-                return self.differ(Difference::Records(source.start()));
-            }
-            let is_retained = step.log_starts.iter().all(|it| *it <= source.start());
-            if source.equals(target) && (is_retained && !needs_keys || source.records().is_none()) {
-                self.outcome.equal += source.header.count as u64;
-                self.outcome.ends_unmatched = false;
-                return;
-            }
-        }
-        let mut by_offset = BTreeMap::<i64, [Option<Record>; 2]>::new();
-        for (side, batch) in step.batches.iter().enumerate() {
-            let Some(batch) = batch else { continue };
-            if step.batches[1 - side].is_none() && batch.end() <= step.log_starts[1 - side] {
-                self.note_deleted(side, batch.header.count as u64, batch.header.max_timestamp);
-                continue;
-            }
-            let Some(records) = batch.records() else {
-                return self.differ(Difference::Records(batch.start()));
-            };
-            for record in records
-                .into_iter()
-                .filter(|it| it.offset >= step.log_starts[side])
-            {
-                let offset = record.offset;
-                by_offset.entry(offset).or_default()[side] = Some(record);
-            }
-        }
-        for (offset, records) in by_offset {
-            self.on_records(step, offset, &records);
-        }
-    }
-
-    fn on_records(&mut self, step: &Step, offset: i64, records: &[Option<Record>; 2]) {
-        let mut is_extra = false;
-        match records {
-            [Some(source), Some(target)] if source == target => {
-                self.outcome.equal += 1;
-                self.outcome.ends_unmatched = false;
-            }
-            [Some(_), Some(_)] | [None, None] => return self.differ(Difference::Records(offset)),
-            [Some(record), None] | [None, Some(record)] => {
-                let side = usize::from(records[0].is_none());
-                if offset < step.log_starts[1 - side] {
-                    self.note_deleted(side, 1, record.timestamp);
-                } else if self.is_compacted {
-                    is_extra = record.value.is_some();
-                    self.may_lack_tombstone |= !is_extra && SIDES[side] == Side::Source;
-                    self.outcome.compacted += 1;
-                    match SIDES[side] {
-                        Side::Source => _ = self.outcome.compacted_on_target.get_or_insert(offset),
-                        Side::Target => self.outcome.ends_unmatched = true,
-                    }
-                } else {
-                    return self.differ(Difference::OnlyOn(SIDES[side], offset));
-                }
-            }
-        }
-        for (side, extra) in self.extra.iter_mut().flatten().enumerate() {
-            if let Some((batch, record)) = step.batches[side].as_ref().zip(records[side].as_ref()) {
-                extra.on_record(batch, record, is_extra);
-            }
-        }
-    }
-
-    /// Counts records of one side that lie below the log start of the other.
-    fn note_deleted(&mut self, side: usize, count: u64, timestamp: i64) {
-        let outcome = &mut self.outcome;
-        if SIDES[side] == Side::Target {
-            outcome.deleted_on_source += count;
-        } else {
-            outcome.deleted_on_target += count;
-            outcome.newest_deleted_ms = outcome.newest_deleted_ms.max(timestamp);
-        }
-    }
-
-    fn differ(&mut self, difference: Difference) {
-        self.outcome.difference.get_or_insert(difference);
     }
 
     /// Returns the offsets below `end` at which each side has a value that nothing explains.
     pub fn unexplained(&self, end: i64) -> [Vec<i64>; 2] {
-        let extra = self.extra.as_ref();
-        extra.map_or_else(Default::default, |it| {
-            it.each_ref().map(|it| it.offsets_below(end))
-        })
+        [0, 1].map(|log| self.logs.unexplained(log, end))
     }
 
     /// Returns a search that needs the target's log once more, unless that has all tombstones.
     pub fn deleted_values(&self) -> Option<DeletedValues<'_>> {
-        let tombstones = self.tombstones.as_ref().filter(|it| !it.is_empty());
-        tombstones
-            .filter(|_| self.may_lack_tombstone)
-            .map(DeletedValues::new)
-    }
-
-    fn has_overflowed(&self) -> bool {
-        let tombstones = self.tombstones.iter().filter(|_| self.may_lack_tombstone);
-        self.extra
-            .iter()
-            .flatten()
-            .chain(tombstones)
-            .any(|it| it.has_overflowed)
+        self.logs.deleted_values(1)
     }
 
     pub async fn read(&mut self, readers: &mut Readers<'_>) -> Result<(), Failure> {
@@ -300,6 +172,55 @@ impl Comparison {
             self.on_step(&step);
         }
         Ok(())
+    }
+}
+
+/// Compares a range for a truncation; see `Comparison::for_truncation`.
+pub async fn compare_range(
+    context: Context<'_>,
+    pair: &Pair,
+    offsets: Range<i64>,
+) -> Result<Outcome, Failure> {
+    let mut comparison = Comparison::for_truncation();
+    let mut readers = Readers::new(context, pair, offsets, None);
+    comparison.read(&mut readers).await?;
+    Ok(comparison.outcome)
+}
+
+impl Outcome {
+    fn observe(&mut self, observation: Observation) {
+        match observation {
+            Observation::Equal(records) => {
+                self.equal += records;
+                self.ends_unmatched = false;
+            }
+            Observation::Different(offsets, _) => self.differ(Difference::Records(offsets.start)),
+            Observation::Absent {
+                log,
+                why,
+                offsets,
+                records,
+            } => match (why, SIDES[log]) {
+                (Absence::BelowLogStart, Side::Source) => self.deleted_on_source += records,
+                (Absence::BelowLogStart, Side::Target) => self.deleted_on_target += records,
+                (Absence::Compacted, Side::Source) => {
+                    self.compacted += records;
+                    self.ends_unmatched = true;
+                }
+                (Absence::Compacted, Side::Target) => {
+                    self.compacted += records;
+                    self.compacted_on_target.get_or_insert(offsets.start);
+                }
+                (Absence::Overlap(offset), _) => self.differ(Difference::Records(offset)),
+                (Absence::Lost, _) => {
+                    self.differ(Difference::OnlyOn(SIDES[1 - log], offsets.start))
+                }
+            },
+        }
+    }
+
+    fn differ(&mut self, difference: Difference) {
+        self.difference.get_or_insert(difference);
     }
 }
 

@@ -3,29 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::client::{Client, Topology};
 use crate::network::Peer;
 use crate::partitions::Results;
-use crate::tasks::{Context, check_code, text};
+use crate::routing::{Client, Topology};
+use crate::tasks::{Context, check_code, some_of};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
+use thalweg_client::admin::TopicCounts;
+use thalweg_client::admin::configs::{BROKER, TOPIC, TOPIC_SOURCE};
+use thalweg_client::requests;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
-use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg_wire::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use thalweg_wire::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest, TopicName,
-};
+use thalweg_wire::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
-const TOPIC_RESOURCE: i8 = 2;
-const BROKER_RESOURCE: i8 = 4;
-/// The `config_source` of a value that is set on the topic itself.
-const TOPIC_CONFIG: i8 = 1;
 /// The broker config that limits the size of an append.
 pub const REQUEST_LIMIT: &str = "socket.request.max.bytes";
 /// The most topics in one request.
@@ -55,6 +45,10 @@ const BACKUP: [(&str, &str); 3] = [
     ("retention.bytes", "-1"),
     ("retention.ms", "-1"),
 ];
+/// The retention of a copy until its promotion, with which only the source's log start deletes
+/// records. The size tells it from a backup.
+const SUSPENDED: [(&str, &str); 2] = [("retention.bytes", NEVER), ("retention.ms", "-1")];
+const NEVER: &str = "9223372036854775807";
 /// The key that Kafka 3.6 has split into a limit before and one after the broker's time (KIP-937).
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = [
@@ -79,7 +73,9 @@ pub struct Described {
     pub values: Configs,
     pub state: MirrorState,
     /// The keys that are set on the topic and are not copied.
-    pub others: Vec<String>,
+    others: Vec<String>,
+    /// Describes each value that was replaced, because the target would refuse it.
+    replaced: Vec<String>,
 }
 
 /// A topic to create in the state `mirroring`.
@@ -96,6 +92,10 @@ impl Described {
         let mut described = Self::default();
         for (key, value, is_set) in entries.clone() {
             if COPIED.contains(&key) {
+                let nearest = nearest_value(key, value);
+                let remark = nearest.map(|it| format!("{key}={value} becomes {}", Quoted(it)));
+                described.replaced.extend(remark);
+                let value = nearest.unwrap_or(value);
                 described.values.insert(key.to_owned(), value.to_owned());
             } else if key == MIRROR_STATE {
                 // A state of a later release is neither copied to nor taken for writable.
@@ -113,6 +113,31 @@ impl Described {
             }
         }
         described
+    }
+
+    /// Describes the configs that a copy of the topic `name` does not get as they are.
+    pub fn remarks(&self, name: &str) -> Vec<String> {
+        let mut remarks = Vec::from_iter(self.replaced.iter().map(|it| format!("{name}: {it}")));
+        if !self.others.is_empty() {
+            let keys = some_of(&self.others);
+            remarks.push(format!("{name}: these configs are not copied: {keys}"));
+        }
+        remarks
+    }
+
+    /// Returns these configs as a copy has them until its promotion.
+    pub fn suspended(&self) -> Self {
+        let mut copy = self.clone();
+        copy.values
+            .extend(SUSPENDED.map(|(key, value)| (key.into(), value.into())));
+        copy
+    }
+
+    /// Returns the values that `suspended` replaces.
+    pub fn retention_values(&self) -> Configs {
+        let mut values = self.values.clone();
+        values.retain(|key, _| SUSPENDED.iter().any(|it| it.0 == key));
+        values
     }
 
     pub fn is_compacted(&self) -> bool {
@@ -136,7 +161,7 @@ impl Described {
     /// Returns a retention key's value, if the topic deletes records by it.
     pub fn retention(&self, key: &str) -> Option<i64> {
         self.number(key)
-            .filter(|it| *it >= 0 && self.has_policy("delete"))
+            .filter(|it| (0..i64::MAX).contains(it) && self.has_policy("delete"))
     }
 
     /// Returns for how long only compaction removes records, if the topic is compacted.
@@ -147,7 +172,7 @@ impl Described {
 
     /// Returns the configs with which a copy of this topic is created.
     pub fn for_new_copy(&self, keep: bool) -> Configs {
-        let mut configs = self.values.clone();
+        let mut configs = self.suspended().values;
         configs.extend(backup_configs().filter(|_| keep));
         configs
     }
@@ -160,6 +185,27 @@ impl Described {
         };
         let changed = self.values.iter().filter(differs);
         changed.map(|(key, it)| (key.clone(), it.clone())).collect()
+    }
+}
+
+/// Returns whether these are the configs of a topic whose retention a mirror has suspended.
+pub fn is_suspended(configs: &Configs) -> bool {
+    let is_set = |(key, value)| configs.get(key).is_some_and(|it| it == value);
+    SUSPENDED.into_iter().all(is_set)
+}
+
+/// Returns the replacement for a value of Kafka 3 or Redpanda that Kafka 4 and Thalweg refuse.
+fn nearest_value(key: &str, value: &str) -> Option<&'static str> {
+    match (key, value.parse::<i128>()) {
+        ("cleanup.policy", _) if value == "none" => Some(""),
+        ("compression.type", _) if value == "none" => Some("producer"),
+        ("min.cleanable.dirty.ratio", _) if value.starts_with('-') => Some("0"),
+        ("delete.retention.ms" | "max.compaction.lag.ms" | "segment.ms", Ok(..0)) => Some(NEVER),
+        ("retention.ms", Ok(..-1)) => Some("-1"),
+        ("segment.bytes", Ok(..1_048_576)) => Some("1048576"),
+        ("segment.bytes" | "max.message.bytes", Ok(2_147_483_648..)) => Some("2147483647"),
+        (_, Ok(number)) if number > i64::MAX.into() => Some(NEVER),
+        _ => None,
     }
 }
 
@@ -208,20 +254,14 @@ pub async fn describe(
 ) -> Result<Results<Described>, Failure> {
     let mut all = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let resources = topics.iter().map(|name| {
-            DescribeConfigsResource::default()
-                .with_resource_type(TOPIC_RESOURCE)
-                .with_resource_name(text(name))
-                .with_configuration_keys(None)
-        });
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let request = requests::describe_configs(TOPIC, topics.iter().map(|it| &**it), None);
         let response = client.call(1..=4, request).await?;
         let results = response.results.iter().map(|result| {
             let (name, side) = (result.resource_name.as_str(), client.side);
             let what = format_args!("describing the configs of {name} on {side}");
             let checked = check_code(result.error_code, result.error_message.as_deref(), what);
             let entries = result.configs.iter().filter_map(|it| {
-                let is_set = it.config_source == TOPIC_CONFIG;
+                let is_set = it.config_source == TOPIC_SOURCE;
                 Some((it.name.as_str(), it.value.as_deref()?, is_set))
             });
             (name.to_owned(), checked.map(|()| Described::of(entries)))
@@ -238,11 +278,7 @@ pub async fn describe_keys(
     (kind, name): (i8, &str),
     keys: &[&str],
 ) -> Result<Configs, Failure> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(text(name))
-        .with_configuration_keys(Some(keys.iter().copied().map(text).collect()));
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let request = requests::describe_configs(kind, [name], Some(keys));
     let mut configs = Configs::new();
     for result in context.call(peer, 1..=4, request).await?.results {
         let what = format_args!(
@@ -274,7 +310,7 @@ pub async fn of_broker(client: &Client<'_>, topology: &Topology, keys: &[&str]) 
     };
     let context = client.context.with_timeout(client.context.timing.metadata);
     let id = peer.broker.to_string();
-    let described = describe_keys(&context, &peer, (BROKER_RESOURCE, &id), keys).await;
+    let described = describe_keys(&context, &peer, (BROKER, &id), keys).await;
     described.unwrap_or_default()
 }
 
@@ -282,19 +318,6 @@ pub async fn of_broker(client: &Client<'_>, topology: &Topology, keys: &[&str]) 
 pub async fn request_bytes_max(client: &Client<'_>, topology: &Topology) -> Option<usize> {
     let configs = of_broker(client, topology, &[REQUEST_LIMIT]).await;
     configs.get(REQUEST_LIMIT)?.parse().ok()
-}
-
-/// Returns the part of an IncrementalAlterConfigs request that sets configs of one resource.
-pub fn alteration(kind: i8, name: &str, configs: &Configs) -> AlterConfigsResource {
-    let set = |(key, value): (&String, &String)| {
-        AlterableConfig::default()
-            .with_name(text(key))
-            .with_value(Some(text(value)))
-    };
-    AlterConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(text(name))
-        .with_configs(configs.iter().map(set).collect())
 }
 
 /// Sets configs of topics, and leaves their other keys alone.
@@ -306,7 +329,7 @@ pub async fn alter(
     for changes in changes.chunks(TOPICS_PER_REQUEST) {
         let resources = changes
             .iter()
-            .map(|(name, configs)| alteration(TOPIC_RESOURCE, name, configs));
+            .map(|(name, configs)| requests::alteration(TOPIC, name, configs, &[]));
         let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
         let response = client.call(0..=1, request).await?;
         let results = response.responses.iter().map(|it| {
@@ -322,13 +345,18 @@ pub async fn alter(
     Ok(all)
 }
 
+pub fn with_state(mut configs: Configs, state: MirrorState) -> Configs {
+    configs.insert(MIRROR_STATE.to_owned(), state.name().to_owned());
+    configs
+}
+
 /// Sets `mirror.state` of topics.
 pub async fn set_state(
     client: &mut Client<'_>,
     topics: &[Arc<str>],
     state: MirrorState,
 ) -> Result<(), Failure> {
-    let configs = Configs::from([(MIRROR_STATE.to_owned(), state.name().to_owned())]);
+    let configs = with_state(Configs::new(), state);
     let changes = Vec::from_iter(topics.iter().map(|name| (name.clone(), configs.clone())));
     alter(client, &changes).await?.into_iter().collect()
 }
@@ -341,22 +369,13 @@ pub async fn create_topics(
 ) -> Result<Results<()>, Failure> {
     let mut all = Vec::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let config = |(key, value): (&str, &str)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        };
-        let creatable = topics.iter().map(|topic| {
-            let configs = topic
-                .configs
-                .iter()
-                .map(|(key, it)| (key.as_str(), it.as_str()));
-            let configs = configs.chain([(MIRROR_STATE, MirrorState::Mirroring.name())]);
-            CreatableTopic::default()
-                .with_name(TopicName(text(&topic.name)))
-                .with_num_partitions(topic.partitions)
-                .with_replication_factor(-1)
-                .with_configs(configs.map(config).collect())
+        let creatable = topics.iter().flat_map(|topic| {
+            let counts = TopicCounts {
+                partitions: topic.partitions,
+                replication_factor: -1,
+            };
+            let configs = with_state(topic.configs.clone(), MirrorState::Mirroring);
+            requests::create_topics([&topic.name], counts, &Vec::from_iter(configs)).topics
         });
         let request = CreateTopicsRequest::default()
             .with_topics(creatable.collect())
@@ -396,15 +415,8 @@ pub async fn add_partitions(
 ) -> Result<Results<()>, Failure> {
     let mut all = Vec::new();
     for counts in counts.chunks(TOPICS_PER_REQUEST) {
-        let topics = counts.iter().map(|(name, count)| {
-            CreatePartitionsTopic::default()
-                .with_name(TopicName(text(name)))
-                .with_count(*count)
-                .with_assignments(None)
-        });
-        let request = CreatePartitionsRequest::default()
-            .with_topics(topics.collect())
-            .with_timeout_ms(client.context.broker_timeout_ms());
+        let request =
+            requests::create_partitions(counts).with_timeout_ms(client.context.broker_timeout_ms());
         let response = client.call(0..=3, request).await?;
         let results = response.results.iter().map(|it| {
             let what = format_args!("adding partitions to {} on the target", it.name.as_str());
@@ -421,8 +433,6 @@ pub async fn add_partitions(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const NEVER: &str = "9223372036854775807";
 
     fn described(entries: &[(&'static str, &'static str, bool)]) -> Described {
         Described::of(entries.iter().copied())
@@ -470,6 +480,28 @@ mod tests {
             ("5", "9")
         );
         assert!(source.others.is_empty());
+    }
+
+    #[test]
+    fn a_value_that_the_target_would_refuse_becomes_the_nearest_one_with_a_remark() {
+        for (key, value, expected) in [
+            ("segment.bytes", "1000000", "1048576"),
+            ("segment.bytes", "1048576", "1048576"),
+            ("segment.bytes", "4294967296", "2147483647"),
+            ("delete.retention.ms", "-1", NEVER),
+            ("delete.retention.ms", "0", "0"),
+            ("segment.ms", "-1", NEVER),
+            ("retention.ms", "-2", "-1"),
+            ("retention.bytes", "18446744073709551615", NEVER),
+            ("min.cleanable.dirty.ratio", "-1", "0"),
+            ("cleanup.policy", "none", ""),
+            ("compression.type", "none", "producer"),
+        ] {
+            let source = described(&[(key, value, false)]);
+
+            assert_eq!(source.values[key], expected);
+            assert_eq!(source.remarks("t").is_empty(), value == expected);
+        }
     }
 
     #[test]

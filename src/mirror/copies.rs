@@ -5,11 +5,12 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::Timing;
-use crate::client::{Client, Route};
 use crate::compare::Pair;
 use crate::configs::Described;
 use crate::network::{Network, Side};
 use crate::options::is_internal;
+use crate::routing::{Client, Route};
+use crate::selection::{Selected, add_hidden, copies_of};
 use crate::state::{Binding, Parts, Promotion, State, TopicState};
 use crate::tasks::Context;
 use crate::topics::{View, check_owner, created_again, is_replaced};
@@ -28,6 +29,7 @@ pub struct Situation {
     pub source: View,
     pub target: View,
     pub state: State,
+    pub selected: Selected,
 }
 
 /// A topic of the target that was copied from the source, and may have been promoted since.
@@ -58,6 +60,16 @@ impl<'a> Clusters<'a> {
     pub async fn read(&mut self, names: &[String]) -> Result<Situation, Failure> {
         let mut situation = self.read_without_state(names).await?;
         situation.state = State::read(&mut self.target, Parts::All).await?;
+        let copies = situation.names_or_all(names);
+        let source = &mut situation.source.topology;
+        situation.selected =
+            Selected::of(&situation.state, &source.cluster_id, &self.context.timing)?;
+        let is_selected = |name: &str| {
+            copies.binary_search(&name.into()).is_ok() || situation.selected.requires(name)
+        };
+        let listed = situation.selected.current.iter().flat_map(|it| &it.names);
+        let known = listed.map(|it| it.as_str().into()).chain(copies.clone());
+        add_hidden(&mut self.source, source, known.collect(), is_selected).await?;
         Ok(situation)
     }
 
@@ -71,6 +83,7 @@ impl<'a> Clusters<'a> {
             source,
             target,
             state: State::default(),
+            selected: Selected::default(),
         })
     }
 
@@ -78,10 +91,14 @@ impl<'a> Clusters<'a> {
     /// caused.
     pub fn note<T>(&mut self, result: Result<T, Failure>) -> Result<T, Failure> {
         if result.is_err() {
-            self.source.switch_broker();
-            self.target.switch_broker();
+            self.switch_brokers();
         }
         result
+    }
+
+    pub fn switch_brokers(&mut self) {
+        self.source.switch_broker();
+        self.target.switch_broker();
     }
 }
 
@@ -99,11 +116,27 @@ impl Situation {
             let names = std::collections::BTreeSet::from_iter(names);
             return names.into_iter().map(|it| it.as_str().into()).collect();
         }
-        let topics = self.target.topology.topics.iter().filter(|(_, topic)| {
-            let binding = self.state.bindings.get(&topic.id);
-            binding.is_some_and(|it| it.cluster_id == self.source.topology.cluster_id)
-        });
-        topics.map(|(name, _)| name.clone()).collect()
+        copies_of(&self.state, &self.source.topology, &self.target.topology)
+    }
+
+    /// Returns `names`, or if there are none, the copies and other topics that `run` has selected.
+    pub fn names_or_selected(&self, names: &[String]) -> Vec<Arc<str>> {
+        let mut all = self.names_or_all(names);
+        if names.is_empty() {
+            all.retain(|it| !self.selected.excludes(it));
+            let topics = self.source.topology.topics.keys();
+            all.extend(topics.filter(|it| self.selected.requires(it)).cloned());
+            all.sort_unstable();
+            all.dedup();
+        }
+        all
+    }
+
+    /// Returns the source's topics that have no copy, or one that is excluded.
+    pub fn uncopied(&self) -> Vec<Arc<str>> {
+        let names = self.source.topology.topics.keys();
+        let names = names.filter(|it| !self.has_copy(it) || self.selected.excludes(it));
+        names.filter(|it| !is_internal(it)).cloned().collect()
     }
 
     /// Counts the source's topics that have a copy which is not promoted.
@@ -112,17 +145,10 @@ impl Situation {
         let names = self
             .names_or_all(&[])
             .into_iter()
-            .filter(|it| source.contains_key(it));
+            .filter(|it| source.contains_key(it) && !self.selected.excludes(it));
         names
             .filter(|it| !self.state.promotions.contains_key(&target[it].id))
             .count()
-    }
-
-    /// Returns the source's topics that have no copy.
-    pub fn uncopied(&self) -> Vec<Arc<str>> {
-        let names = self.source.topology.topics.keys();
-        let names = names.filter(|name| !is_internal(name) && !self.has_copy(name));
-        names.cloned().collect()
     }
 
     pub fn has_copy(&self, name: &str) -> bool {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::batches::Reader;
-use crate::client::{Route, Topology};
-use crate::compare::{Comparison, Pair, Readers};
+use crate::compare::{Pair, compare_range};
 use crate::partitions::{Bound, list_offsets, offset_of};
+use crate::routing::{Route, Topology};
 use crate::state::{Change, Key, State};
 use crate::tasks::{Context, about};
 use crate::topics::{View, is_replaced};
@@ -115,11 +115,8 @@ async fn has_other_records(
     if offsets.end > offset_of(&context, &pair.target, Bound::HighWatermark).await? {
         return Ok(true);
     }
-    let mut comparison = Comparison::for_truncation();
-    comparison
-        .read(&mut Readers::new(context, &pair, offsets, None))
-        .await?;
-    Ok(comparison.outcome.difference.is_some())
+    let outcome = compare_range(context, &pair, offsets).await?;
+    Ok(outcome.difference.is_some())
 }
 
 /// Returns whether a range has, or had, anything but the markers of empty transactions.

@@ -1,10 +1,10 @@
 //! The mirror: copies topics from a Kafka or Thalweg cluster to the same offsets of a Thalweg
 //! cluster, and performs the cutover.
 //!
-//! Knows: the requests to both clusters, checkpoints, the proofs that a copy matches its source,
+//! Knows: checkpoints, the proofs that a copy matches its source,
 //! and the conditions of each step of a cutover.
 //! Must not know: sockets, threads, clocks, flags, the broker's modules.
-//! May use: `base`, `wire`, `access`. Used by: `client` (its driver), `console`, `cli`.
+//! May use: `base`, `wire`, `access`, `client`. Used by: `console`, `cli`.
 //!
 //! Invariants:
 //!
@@ -14,16 +14,12 @@
 //! - Only `run_back`, `move_group` with `back`, and `reverse` change the source.
 //!
 //! Each command is a future over a `Network`, and fails with a `Failure`. Start reading at
-//! `network`, then `run`, `copier`, `chunk` and `validate`.
+//! `run`, then `copier`, `chunk`, `validate` and `readiness`.
 
-pub mod network;
 mod options;
-mod tasks;
+mod selection;
 
-mod batches;
-mod client;
 mod groups;
-mod partitions;
 mod state;
 
 mod checkpoint;
@@ -31,7 +27,6 @@ mod chunk;
 mod compare;
 mod copier;
 mod gap_marker;
-mod keys;
 mod validate;
 
 mod access;
@@ -50,17 +45,20 @@ mod permissions;
 mod promote;
 mod readiness;
 mod restart;
+mod retention;
 mod reverse;
 mod standby;
 mod status;
 mod verify;
 
+use thalweg_client::nonblocking::{batches, network, partitions, routing, tasks};
+
 pub use back::run_back;
 pub use check::{CheckReport, check};
 pub use copier::{Snapshot, TopicProgress};
 pub use move_group::{MoveOptions, Moved, move_group};
-pub use network::{Network, Side};
-pub use options::{RunOptions, Selection, Timing};
+pub use network::{Network, Notice, Side};
+pub use options::{RunOptions, Selection};
 pub use promote::{Promoted, promote};
 pub use restart::restart;
 pub use reverse::reverse;
@@ -69,17 +67,11 @@ pub use standby::promote_forced;
 pub use state::{STATE_TOPIC, TopicState};
 pub use status::{Status, TopicStatus, status};
 pub use tasks::some_of;
-pub use verify::{Verdict, Verification, VerifyOptions, verify};
+pub use thalweg_client::nonblocking::Timing;
+pub use verify::{Verdict, Verification, verify};
 
-/// A message from a running command to the operator.
-#[derive(Clone, Debug)]
-pub enum Notice {
-    Info(String),
-    /// Something has failed, or is not copied. The command goes on.
-    Error(String),
-    /// The state of `run`, which is sent regularly.
-    Progress(Snapshot),
-}
+/// Receives the state of `run` regularly. It must not block.
+pub type OnProgress<'a> = &'a dyn Fn(Snapshot);
 
 #[cfg(test)]
 mod test_batches;

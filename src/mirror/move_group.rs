@@ -6,20 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::Timing;
-use crate::client::Client;
 use crate::copies::{Clusters, Situation};
 use crate::groups::{
     Group, Listing, Offsets, commit, coordinator_of, copy_share_configs, fetch_offsets, further,
     list_groups, may_be_used,
 };
 use crate::network::{Network, Side, time_left};
+use crate::permissions;
+use crate::routing::Client;
 use crate::state::{self, Change, CopiedGroup, Key};
-use crate::tasks::{about, some_of};
+use crate::tasks::{about, fail_with_all, some_of};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Span, Ticks};
 
 #[derive(Clone, Debug, Default)]
 pub struct MoveOptions {
+    /// The groups to move, or none for all that have offsets in selected topics.
     pub groups: Vec<String>,
     /// Whether the groups return from the target to the source.
     pub back: bool,
@@ -53,12 +55,16 @@ struct Watch {
     /// Each group's offsets, and since when it has had them without a member.
     offsets: BTreeMap<String, (Offsets, Ticks)>,
     moved: Vec<Moved>,
+    /// The groups that have no offsets to move.
+    skipped: BTreeSet<String>,
+    /// Why each of the other groups has not moved.
+    refused: BTreeMap<String, Failure>,
 }
 
-/// Moves groups that have no members. The groups before one that is refused stay moved.
+/// Moves groups that have no members. A refusal of one does not hold up the others.
 ///
 /// # Errors
-/// Why a record could be skipped. What time can change is waited for until `Timing::command`.
+/// Each group that could skip a record. What time can change is waited for until `Timing::command`.
 pub async fn move_group(net: &dyn Network, options: &MoveOptions) -> Result<Vec<Moved>, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let (context, mut watch) = (clusters.context, Watch::default());
@@ -68,14 +74,25 @@ pub async fn move_group(net: &dyn Network, options: &MoveOptions) -> Result<Vec<
     let deadline = context.now() + quiet + options.timing.command;
     let attempts = context.retry_until(deadline, async || {
         loop {
+            let has_time = context.now() < deadline;
             let result = attempt(&mut clusters, options, &mut watch, quiet).await;
-            match clusters.note(result)? {
-                Some(until) => context.sleep(time_left(context.now(), until)).await,
-                None => return Ok(()),
+            let pauses = clusters.note(result)?;
+            let waiting = Vec::from_iter(watch.refused.values().filter(|it| it.is_retriable()));
+            match pauses.iter().max() {
+                Some(until) if has_time || waiting.len() == pauses.len() => {
+                    context.sleep(time_left(context.now(), *until)).await
+                }
+                _ => return clusters.note(fail_with_all(waiting)),
             }
         }
     });
-    let result = attempts.await;
+    let ended = attempts.await.err();
+    let refused = watch.refused.values().filter(|it| !it.is_retriable());
+    let result = fail_with_all(refused.chain(&ended));
+    if !watch.skipped.is_empty() {
+        let names = some_of(watch.skipped.iter().map(|it| Quoted(it)));
+        context.info(format!("these groups have no offsets to move: {names}"));
+    }
     let names = Vec::from_iter(watch.moved.iter().map(|it| Quoted(&it.group)));
     if result.is_err() && !names.is_empty() {
         context.info(format!("these groups have moved: {}", some_of(names)));
@@ -83,56 +100,110 @@ pub async fn move_group(net: &dyn Network, options: &MoveOptions) -> Result<Vec<
     result.map(|()| watch.moved)
 }
 
-/// Moves the groups that are left, or returns until when their offsets must stay unchanged.
+/// Moves the groups that are left. Returns when each group that only has to stay unchanged is due.
 async fn attempt(
     clusters: &mut Clusters<'_>,
     options: &MoveOptions,
     watch: &mut Watch,
     quiet: Span,
-) -> Result<Option<Ticks>, Failure> {
-    let (context, situation) = (clusters.context, clusters.read(&[]).await?);
-    let from = situation.side(options.origin());
-    let listing = Listing::read(&context, &from.topology).await;
-    let mut until = None;
-    for name in BTreeSet::from_iter(&options.groups) {
-        if watch.moved.iter().any(|it| it.group == *name) {
-            continue;
+) -> Result<Vec<Ticks>, Failure> {
+    let situation = clusters.read(&[]).await?;
+    let from = &situation.side(options.origin()).topology;
+    // OffsetFetch omits the topics that the user may not describe.
+    for (name, _) in from.topics.iter().filter(|it| it.1.is_hidden()) {
+        if situation.selected.requires(name) && !options.only_mirrored {
+            from.topic(name)
+                .map_err(|it| about("offsets could be left behind", it))?;
         }
-        let (subject, group) = (format!("the group {}", Quoted(name)), name.clone());
-        let read = read_unmoved(clusters, &situation, &listing, name, options).await;
-        let earlier = watch.offsets.remove(name);
-        let Some((stopped, offsets)) = read.map_err(|it| about(&subject, it))? else {
-            let offsets = Vec::new();
-            watch.moved.push(Moved { group, offsets });
-            continue;
-        };
-        let has_changed = earlier.as_ref().is_some_and(|it| it.0 != offsets);
-        let since = earlier
-            .filter(|_| !has_changed)
-            .map_or(context.now(), |it| it.1);
-        watch.offsets.insert(name.clone(), (offsets.clone(), since));
-        if has_changed {
-            return Err(Failure::try_again(format!(
-                "{subject} still commits offsets; stop it"
-            )));
-        }
-        let offsets = positions::check(context, &situation, offsets, options).await;
-        // A running mirror may commit lower offsets for as long as the copy lacks these.
-        let offsets = offsets.inspect_err(|_| drop(watch.offsets.remove(name)));
-        let offsets = offsets.map_err(|it| about(&subject, it))?;
-        if context.now() < since + quiet {
-            until = until.max(Some(since + quiet));
-            continue;
-        }
-        let moved = switch(clusters, &situation, stopped, &offsets, options.back).await;
-        let offsets = moved
-            .map_err(|it| about(&subject, it))?
-            .into_iter()
-            .map(|((topic, index), it)| (topic, index, it.offset));
-        let offsets = offsets.collect();
-        watch.moved.push(Moved { group, offsets });
     }
-    Ok(until)
+    let listing = Listing::read(&clusters.context, from).await;
+    let mut names = BTreeSet::from_iter(&options.groups);
+    if names.is_empty() {
+        fail_with_all(&listing.failure)?;
+        let origin = if options.back {
+            &mut clusters.target
+        } else {
+            &mut clusters.source
+        };
+        permissions::check_sees_all_groups(origin).await?;
+        names.extend(listing.groups.keys());
+    }
+    watch.refused.retain(|_, it| !it.is_retriable());
+    names.retain(|it| !watch.refused.contains_key(*it) && !watch.skipped.contains(*it));
+    for moved in &watch.moved {
+        names.remove(&moved.group);
+    }
+    let mut pauses = Vec::new();
+    for name in names {
+        let failure =
+            match advance(clusters, &situation, &listing, name, options, watch, quiet).await {
+                Ok(None) => continue,
+                Ok(Some(until)) => {
+                    pauses.push(until);
+                    Failure::try_again("its offsets have not been unchanged for long enough")
+                }
+                Err(failure) => failure,
+            };
+        let failure = about(format_args!("the group {}", Quoted(name)), failure);
+        watch.refused.insert(name.clone(), failure);
+    }
+    Ok(pauses)
+}
+
+/// Moves or skips one group, or returns until when its offsets must stay unchanged.
+async fn advance(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
+    listing: &Listing,
+    name: &str,
+    options: &MoveOptions,
+    watch: &mut Watch,
+    quiet: Span,
+) -> Result<Option<Ticks>, Failure> {
+    let context = clusters.context;
+    let group = name.to_owned();
+    let earlier = watch.offsets.remove(name);
+    let read = read_unmoved(clusters, situation, listing, name, options).await?;
+    let Some((stopped, offsets)) = read else {
+        let offsets = Vec::new();
+        watch.moved.push(Moved { group, offsets });
+        return Ok(None);
+    };
+    if offsets.is_empty() {
+        watch.skipped.insert(group);
+        return Ok(None);
+    }
+    if earlier.as_ref().is_some_and(|it| it.0 != offsets) {
+        watch.offsets.insert(group, (offsets, context.now()));
+        return Err(Failure::try_again("it still commits offsets; stop it"));
+    }
+    let since = earlier.map_or(context.now(), |it| it.1);
+    // After a failure the time starts again, because a running mirror may commit lower offsets for
+    // as long as the copy lacks these.
+    let checked = positions::check(context, situation, offsets.clone(), options).await?;
+    watch.offsets.insert(group.clone(), (offsets, since));
+    if context.now() < since + quiet {
+        return Ok(Some(since + quiet));
+    }
+    let moved = switch(clusters, situation, stopped, &checked, options.back).await?;
+    let offsets = moved
+        .into_iter()
+        .map(|((topic, index), it)| (topic, index, it.offset));
+    let offsets = offsets.collect();
+    watch.moved.push(Moved { group, offsets });
+    Ok(None)
+}
+
+/// Returns whether `--all` includes a group with these offsets.
+fn is_selected(situation: &Situation, group: &Group, offsets: &Offsets, back: bool) -> bool {
+    let mut offsets = offsets.clone();
+    offsets.retain(|(topic, _), _| {
+        situation.has_copy(topic) && !situation.selected.excludes(topic)
+            || !back
+                && situation.selected.requires(topic)
+                && situation.source.topology.topics.contains_key(topic)
+    });
+    !offsets.is_empty() && (!back || check_has_moved(situation, group, &offsets).is_ok())
 }
 
 /// Returns a stopped group with the offsets that are left to move, or `None` if an earlier command
@@ -168,8 +239,15 @@ async fn read_unmoved<'a>(
         let missing = || Failure::failed(format!("{from} has no such group"));
         return has_moved.then_some(None).ok_or_else(missing);
     };
+    // A running group may never be without a transaction.
+    let is_settled = !group.has_members;
+    let mut offsets = fetch_offsets(&to.context, &[group], is_settled)
+        .await
+        .remove(0)?;
+    if options.groups.is_empty() && !is_selected(situation, group, &offsets, options.back) {
+        return Ok(Some((group, Offsets::new())));
+    }
     check_no_members(group)?;
-    let mut offsets = fetch_offsets(&to.context, &[group], true).await.remove(0)?;
     if offsets.keys().any(|(topic, _)| has_moved(topic)) {
         // The group may have gone on here since it was moved.
         let (_, present) = read_destination(to, group).await?;

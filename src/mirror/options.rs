@@ -2,10 +2,9 @@
 
 use regex::Regex;
 
-use crate::STATE_TOPIC;
-use crate::client::Topology;
+use crate::routing::Topology;
 use crate::tasks::some_of;
-use thalweg_base::Span;
+use crate::{STATE_TOPIC, Timing};
 use thalweg_base::crc::crc32c;
 use thalweg_base::failure::Failure;
 
@@ -17,55 +16,29 @@ const INTERNAL_TOPICS: [&str; 4] = [
     "__remote_log_metadata",
 ];
 
-/// The intervals and timeouts of the mirror. The simulator shortens them.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
-    /// How long a command other than `run` waits for the clusters and for its conditions.
-    pub command: Span,
-    /// The timeout of a request.
-    pub request: Span,
-    /// The timeout of a Metadata request, which another broker can answer instead.
-    pub metadata: Span,
-    /// The pause before something that has failed is tried again.
-    pub retry: Span,
-    /// How long a fetch waits for new records.
-    pub fetch_wait: Span,
-    /// How often checkpoints and progress are stored.
-    pub checkpoint: Span,
-    /// How often leaders, new topics, configs, ACLs and quotas are looked up.
-    pub topics: Span,
-    /// How often the offsets of groups are copied.
-    pub groups: Span,
-    /// How long a source must stay unchanged before its topic is promoted.
-    pub quiet: Span,
-    /// The age at which a measured lag counts as unknown.
-    pub stale: Span,
-}
+/// The prefixes of the topics with which providers and operators monitor a cluster. Its user cannot
+/// stop their producers.
+const PROVIDER_PREFIXES: [&str; 9] = [
+    "__amazon_msk_canary",
+    "__redpanda",
+    "_redpanda",
+    "_confluent-metrics",
+    "_confluent-telemetry-metrics",
+    "_confluent_balancer_",
+    "__CruiseControlMetrics",
+    "__strimzi_canary",
+    "strimzi.cruisecontrol.",
+];
 
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            command: Span::seconds(60),
-            request: Span::seconds(30),
-            metadata: Span::seconds(5),
-            retry: Span::millis(250),
-            fetch_wait: Span::millis(250),
-            checkpoint: Span::seconds(1),
-            topics: Span::seconds(5),
-            groups: Span::seconds(5),
-            quiet: Span::seconds(10),
-            stale: Span::seconds(30),
-        }
-    }
-}
-
-/// The topics to copy. The default selects all but the internal ones.
+/// The topics to copy. The default selects all but the internal ones and those of providers.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     include: Option<Regex>,
     exclude: Option<Regex>,
     /// The items of `--topics` that are plain names.
-    names: Vec<String>,
+    pub(crate) names: Vec<String>,
+    /// `--topics` and `--exclude`, as they were given.
+    pub(crate) patterns: [Option<String>; 2],
 }
 
 impl Selection {
@@ -90,6 +63,7 @@ impl Selection {
         let names = list.unwrap_or_default().split(',').map(str::trim);
         let names = names.filter(|it| !it.is_empty() && it.chars().all(is_plain));
         Ok(Self {
+            patterns: [include, exclude].map(|it| it.map(str::to_owned)),
             names: names.map(str::to_owned).collect(),
             include: include.map(|it| compile("--topics", it)).transpose()?,
             exclude: exclude.map(|it| compile("--exclude", it)).transpose()?,
@@ -121,7 +95,13 @@ impl Selection {
     pub fn contains(&self, topic: &str) -> bool {
         !is_internal(topic)
             && self.include.as_ref().is_none_or(|it| it.is_match(topic))
-            && !self.exclude.as_ref().is_some_and(|it| it.is_match(topic))
+            && !self.excludes(topic)
+    }
+
+    /// Returns whether a topic is left out on purpose, and not merely missing from `--topics`.
+    pub(crate) fn excludes(&self, topic: &str) -> bool {
+        self.exclude.as_ref().is_some_and(|it| it.is_match(topic))
+            || self.include.is_none() && PROVIDER_PREFIXES.iter().any(|it| topic.starts_with(it))
     }
 }
 
@@ -130,7 +110,7 @@ pub(crate) fn is_internal(topic: &str) -> bool {
     topic == STATE_TOPIC || INTERNAL_TOPICS.contains(&topic)
 }
 
-/// The settings of `run`, `run_back` and `check`.
+/// The settings of `run`, `run_back`, `check` and `promote`.
 #[derive(Clone, Debug, Default)]
 pub struct RunOptions {
     pub topics: Selection,

@@ -1,14 +1,15 @@
 //! Finds the permissions that the mirror's user lacks, with requests that change nothing.
 //!
-//! Each function returns one message for each missing operation.
+//! Each `on_` function returns one message for each missing operation.
 
-use crate::client::{Client, named_topics};
-use crate::tasks::{some_of, text};
+use crate::routing::Client;
+use crate::tasks::{is_unsupported, some_of};
 use thalweg_access::acl::Operation;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
+use thalweg_client::{metadata_request, text};
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::{GroupId, HeartbeatRequest, MetadataRequest};
+use thalweg_wire::messages::{GroupId, HeartbeatRequest};
 
 /// An operation, and what the mirror needs it for.
 pub type Need = (Operation, &'static str);
@@ -36,16 +37,21 @@ fn describe(client: &Client<'_>, (operation, purpose): Need, resource: &str) -> 
 }
 
 pub async fn on_cluster(client: &mut Client<'_>, needs: &[Need]) -> Result<Vec<String>, Failure> {
-    let request = MetadataRequest::default()
-        .with_topics(Some(Vec::new()))
-        .with_allow_auto_topic_creation(false)
-        .with_include_cluster_authorized_operations(true);
-    let response = client.call(8..=10, request).await?;
-    let granted = response.cluster_authorized_operations;
+    let request = metadata_request([""; 0]).with_include_cluster_authorized_operations(true);
+    let granted = match client.call(8..=10, request).await {
+        Err(failure) if is_unsupported(&failure) => NOT_REPORTED,
+        response => response?.cluster_authorized_operations,
+    };
     let missing = needs.iter().filter(|it| lacks(granted, it.0));
     Ok(Vec::from_iter(
         missing.map(|it| describe(client, *it, "the cluster")),
     ))
+}
+
+/// Fails if ListGroups would omit the groups that the user may not describe.
+pub async fn check_sees_all_groups(client: &mut Client<'_>) -> Result<(), Failure> {
+    let mut missing = on_cluster(client, &[(Operation::Describe, "to list all groups")]).await?;
+    missing.pop().map_or(Ok(()), |it| Err(Failure::failed(it)))
 }
 
 /// Checks topics that need not exist.
@@ -54,10 +60,7 @@ pub async fn on_topics(
     names: &[&str],
     needs: &[Need],
 ) -> Result<Vec<String>, Failure> {
-    let request = MetadataRequest::default()
-        .with_topics(Some(named_topics(names)))
-        .with_allow_auto_topic_creation(false)
-        .with_include_topic_authorized_operations(true);
+    let request = metadata_request(names).with_include_topic_authorized_operations(true);
     let topics = client.call(8..=12, request).await?.topics;
     let missing = needs.iter().filter_map(|need| {
         let denied = topics.iter().filter(|it| {

@@ -10,20 +10,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::Timing;
-use crate::access::check_access_copied;
-use crate::client::{Client, Route};
-use crate::configs::{self, set_state};
+use crate::RunOptions;
+use crate::configs::{self, set_state, with_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
 use crate::network::{Network, time_left};
 use crate::partitions::{Appended, Bound, all_offsets, append_to_leaders};
-use crate::readiness::{Watch, check_complete, still_written};
+use crate::readiness::{Readiness, Severity};
+use crate::routing::{Client, Route};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
-use crate::tasks::{Context, some_of};
+use crate::tasks::{Context, fail_with_all, some_of};
 use crate::topics::{SOURCE_DELETED, View};
 use thalweg_base::Quoted;
+use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::{MirrorAppend, MirrorState};
 
@@ -44,23 +44,30 @@ pub struct Promoted {
 /// A topic whose promotion is stored, with its id on the target.
 pub type Decided = (Arc<str>, Uuid, Promotion);
 
-/// Promotes topics whose copies are complete, or all copies of this source if none is named.
-/// With `skips_acls`, their ACLs may differ.
+/// The source's ends, and since when the attempts have seen them.
+#[derive(Default)]
+struct Watch {
+    ends: Vec<i64>,
+    since: Ticks,
+}
+
+/// Promotes topics whose copies are complete, or all that `run` has selected if none is named.
 ///
 /// # Errors
 /// Why a record could be lost. What time can change is waited for until `Timing::command`.
 pub async fn promote(
     net: &dyn Network,
-    timing: &Timing,
+    options: &RunOptions,
     topics: &[String],
-    skips_acls: bool,
 ) -> Result<Vec<Promoted>, Failure> {
+    let timing = &options.timing;
     let mut clusters = Clusters::new(net, timing);
     let (context, mut watch) = (clusters.context, Watch::default());
+    let mut readiness = Readiness::new(context, options);
     let deadline = context.now() + timing.quiet + timing.command;
     let attempts = async || {
         loop {
-            let result = attempt(&mut clusters, topics, skips_acls, &mut watch).await;
+            let result = attempt(&mut clusters, topics, &mut readiness, &mut watch).await;
             let quiet_left = time_left(context.now(), watch.since + timing.quiet);
             match clusters.note(result)? {
                 Some(promoted) => return Ok(promoted),
@@ -70,14 +77,8 @@ pub async fn promote(
     };
     let mut promoted = context.retry_until(deadline, attempts).await?;
     for topic in &mut promoted {
-        topic
-            .notes
-            .extend(watch.expired.get(&topic.name).map(|partitions| {
-                format!(
-                    "only the source still has expired records of the partitions {}",
-                    some_of(partitions)
-                )
-            }));
+        let notes = readiness.found.notes.iter().filter(|it| it.0 == topic.name);
+        topic.notes.extend(notes.map(|it| it.1.clone()));
     }
     if let Err(failure) = add_notes(&mut clusters, topics, &mut promoted).await {
         context.info(format!(
@@ -92,40 +93,40 @@ pub async fn promote(
 async fn attempt(
     clusters: &mut Clusters<'_>,
     topics: &[String],
-    skips_acls: bool,
+    readiness: &mut Readiness<'_>,
     watch: &mut Watch,
 ) -> Result<Option<Vec<Promoted>>, Failure> {
     let (context, situation) = (clusters.context, clusters.read(topics).await?);
-    let names = situation.names_or_all(topics);
+    let mut names = situation.names_or_selected(topics);
     let copies: Vec<_> = names
         .iter()
+        .filter(|it| !topics.is_empty() || situation.has_copy(it))
         .map(|it| situation.copy(it))
         .collect::<Result<_, _>>()?;
-    if copies.is_empty() {
+    if names.is_empty() {
         return Err(Failure::failed("the target has no copies from this source"));
     }
     let (begun, mut pending): (Vec<_>, Vec<_>) = copies
         .iter()
         .partition(|it| it.current_promotion().is_some());
-    let deleted = deleted_on_source(&mut clusters.source, &situation, &pending).await?;
-    match deleted.first() {
-        Some(name) if !topics.is_empty() || deleted.len() == copies.len() => {
+    let on_source = &situation.source.topology.topics;
+    names.retain(|it| on_source.contains_key(it));
+    for deleted in pending.extract_if(.., |it| !on_source.contains_key(&it.name)) {
+        if !topics.is_empty() || names.is_empty() && begun.is_empty() {
+            let name = &deleted.name;
             return Err(Failure::failed(format!("{name}: {SOURCE_DELETED}")));
         }
-        _ => pending.retain(|it| !deleted.contains(&it.name)),
     }
     let begun = begun
         .iter()
         .filter_map(|it| Some((it.name.clone(), it.id, it.promotion?.clone())));
     let mut promoted = complete(&mut clusters.target, &situation.target, begun.collect()).await?;
-    if pending.is_empty() {
+    if pending.is_empty() && names.iter().all(|it| situation.has_copy(it)) {
         return Ok(Some(promoted));
     }
-    let mut checked = check_complete(context, &situation, &pending, watch).await;
-    if checked.is_ok() && !skips_acls {
-        let has_acls = check_access_copied(clusters, &situation, &pending).await;
-        checked = has_acls.and(checked);
-    }
+    let observed = watch.observe(&context, &situation, &pending).await;
+    readiness.assess(clusters, &situation, &names).await;
+    let checked = final_checkpoints(readiness, observed, &watch.ends);
     let read_only = pending
         .iter()
         .filter(|it| it.configs.state == MirrorState::ReadOnly);
@@ -139,20 +140,69 @@ async fn attempt(
     if context.now() < watch.since + context.timing.quiet {
         return Ok(None);
     }
-    let decided = decide(clusters, &situation, &pending, &watch.ends, changes).await?;
+    let decided = decide(clusters, &situation, &pending, watch, changes).await?;
     promoted.extend(complete(&mut clusters.target, &situation.target, decided).await?);
     Ok(Some(promoted))
 }
 
-async fn deleted_on_source(
-    source: &mut Client<'_>,
-    situation: &Situation,
-    copies: &[&KnownCopy<'_>],
-) -> Result<Vec<Arc<str>>, Failure> {
-    let names = copies.iter().map(|it| &*it.name);
-    let absent = names.filter(|it| !situation.source.topology.topics.contains_key(*it));
-    let deleted = source.deleted(absent.collect()).await?;
-    Ok(deleted.into_iter().map(Arc::from).collect())
+impl Watch {
+    /// Looks up the source's ends, and fails if they have changed.
+    async fn observe(
+        &mut self,
+        context: &Context<'_>,
+        situation: &Situation,
+        copies: &[&KnownCopy<'_>],
+    ) -> Result<(), Failure> {
+        let mut routes = Vec::new();
+        for copy in copies {
+            routes.extend(situation.source.topology.routes(&copy.name)?);
+        }
+        let ends = all_offsets(context, &routes, Bound::HighWatermark).await?;
+        let earlier = std::mem::replace(&mut self.ends, ends);
+        if earlier != self.ends {
+            self.since = context.now();
+        }
+        let mut both = earlier.iter().zip(&self.ends);
+        let moved = both.position(|(old, new)| old != new);
+        moved.map_or(Ok(()), |it| Err(still_written(&routes[it])))
+    }
+}
+
+/// Returns the checkpoints to store if nothing is in the way. Otherwise it fails with all obstacles
+/// that need the operator, or else with one that time can remove.
+fn final_checkpoints(
+    readiness: &Readiness<'_>,
+    observed: Result<(), Failure>,
+    ends: &[i64],
+) -> Result<Vec<Change>, Failure> {
+    let found = &readiness.found;
+    let lasting = found
+        .obstacles()
+        .filter(|it| it.1 >= Severity::Lasting || !it.2.is_retriable());
+    fail_with_all(lasting.map(|it| it.2))?;
+    observed?;
+    fail_with_all(found.obstacles().max_by_key(|it| it.1).map(|it| it.2))?;
+    if !found.proven.iter().map(|it| &it.1.offset).eq(ends) {
+        return Err(Failure::try_again("the source is still written to"));
+    }
+    let changes = found.proven.iter().map(|(target, checkpoint)| {
+        Change::set(Key::Checkpoint(target.topic_id, target.index), checkpoint)
+    });
+    Ok(changes.collect())
+}
+
+fn still_written(route: &Route) -> Failure {
+    let name = &route.topic;
+    Failure::try_again(format!(
+        "{route} is still written to; stop or move its producers.\n\
+         On Kafka, this ACL stops them (if only allow.everyone.if.no.acl.found lets clients \
+         use the topic, first allow All on it to User:*):\n  \
+         kafka-acls.sh --bootstrap-server {address} --add --deny-principal 'User:*' \
+         --operation Write --topic {name}\n\
+         On Thalweg:\n  \
+         thalweg config set --bootstrap-server {address} --topic {name} mirror.state=read-only",
+        address = route.peer.address
+    ))
 }
 
 pub fn backup_note() -> String {
@@ -164,17 +214,16 @@ async fn decide(
     clusters: &mut Clusters<'_>,
     situation: &Situation,
     copies: &[&KnownCopy<'_>],
-    ends: &[i64],
+    watch: &mut Watch,
     mut changes: Vec<Change>,
 ) -> Result<Vec<Decided>, Failure> {
-    let (mut configs, mut routes) = (Vec::new(), Vec::new());
+    let mut configs = Vec::new();
     for copy in copies {
         let source = situation.source.configs_of(&copy.name)?;
-        configs.push((
-            copy.name.clone(),
-            source.changes_for(copy.configs, copy.binding.keep),
-        ));
-        routes.extend(situation.source.topology.routes(&copy.name)?);
+        let mut changed = source.changes_for(copy.configs, copy.binding.keep);
+        // Retention begins only when the topic becomes writable.
+        changed.retain(|key, _| !source.retention_values().contains_key(key));
+        configs.push((copy.name.clone(), changed));
     }
     configs.retain(|(_, changes)| !changes.is_empty());
     configs::alter(&mut clusters.target, &configs)
@@ -183,30 +232,20 @@ async fn decide(
         .collect::<Result<(), _>>()?;
     let names = Vec::from_iter(copies.iter().map(|it| it.name.clone()));
     let (view, state) = (&situation.target, &situation.state);
-    switch_copies(
-        &mut clusters.target,
-        view,
-        state,
-        &names,
-        MirrorState::ReadOnly,
-    )
-    .await?;
-    let current = all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
-    if let Some(position) = current.iter().zip(ends).position(|(now, then)| now != then) {
-        switch_copies(
-            &mut clusters.target,
-            view,
-            state,
-            &names,
-            MirrorState::Mirroring,
-        )
-        .await?;
-        return Err(still_written(&routes[position]));
+    let target = &mut clusters.target;
+    switch_copies(target, view, state, &names, MirrorState::ReadOnly).await?;
+    if let Err(failure) = watch.observe(&clusters.context, situation, copies).await {
+        switch_copies(target, view, state, &names, MirrorState::Mirroring).await?;
+        return Err(failure);
     }
-    let (mut decided, mut ends) = (Vec::new(), ends.iter().copied());
+    let mut decided = Vec::new();
+    let mut ends = watch.ends.iter().copied();
     for copy in copies {
         let count = situation.partition_count(&copy.name)? as usize;
+        let mut retention = situation.source.configs_of(&copy.name)?.retention_values();
+        retention.retain(|_, _| !copy.binding.keep);
         let promotion = Promotion {
+            retention,
             ends: ends.by_ref().take(count).collect(),
             is_forced: false,
             is_complete: false,
@@ -261,11 +300,12 @@ pub async fn complete(
     view: &View,
     topics: Vec<Decided>,
 ) -> Result<Vec<Promoted>, Failure> {
-    let (mut names, mut routes, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut writable, mut routes, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     for (name, id, promotion) in topics.iter().filter(|it| !it.2.is_complete) {
         // A topic that is writable already may have producers, which `read-only` would stall.
         if view.configs_of(name)?.state != MirrorState::None {
-            names.push(name.clone());
+            let configs = with_state(promotion.retention.clone(), MirrorState::None);
+            writable.push((name.clone(), configs));
             routes.extend(view.topology.routes(name)?);
         }
         let completed = Promotion {
@@ -275,7 +315,9 @@ pub async fn complete(
         changes.push(Change::set(Key::Promotion(*id), &completed));
     }
     close(&target.context, &routes).await?;
-    set_state(target, &names, MirrorState::None).await?;
+    for result in configs::alter(target, &writable).await? {
+        result?;
+    }
     state::write(target, &changes).await?;
     let promoted = topics.into_iter().map(|(name, _, promotion)| {
         let is_read_only = view
@@ -326,7 +368,8 @@ async fn add_notes(
     let names = Vec::from_iter(promoted.iter().map(|it| it.name.clone()));
     if topics.is_empty() {
         let mut copies = situation.names_or_all(&[]);
-        copies.retain(|it| !names.contains(it));
+        copies
+            .retain(|it| !names.contains(it) && !situation.source.topology.topics.contains_key(it));
         report_left_out(&context, "the source has deleted them", copies);
         report_left_out(&context, "they are not mirrored", situation.uncopied());
     }
@@ -342,8 +385,8 @@ async fn add_notes(
         topic
             .notes
             .extend(situation.has_copy_as_source(&topic.name).then(|| {
-                "its source is itself a copy, and may lack records of the original. If that is a \
-             backup, set cleanup.policy and retention again"
+                "its source is itself a copy, and may lack records of the original. Set \
+             retention again, and cleanup.policy if that is a backup"
                     .to_owned()
             }));
     }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::copies::stopped;
+use crate::selection::RunFlags;
 use crate::state::RunErrors;
 use crate::tasks::{Context, millis};
 use crate::topics::{JUST_CREATED, Round};
-use crate::{Notice, Snapshot, TopicState};
+use crate::{Notice, OnProgress, RunOptions, Snapshot, TopicState};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 
@@ -28,6 +29,9 @@ const STORED: [&str; 3] = [TOPICS, SETTINGS, GROUPS];
 
 pub struct Reports<'a> {
     context: Context<'a>,
+    on_progress: OnProgress<'a>,
+    /// When this process began.
+    started_ms: i64,
     /// When each recent error was shown.
     shown: BTreeMap<String, Ticks>,
     /// The remarks of the last round, which are not shown again.
@@ -52,8 +56,10 @@ pub struct Reports<'a> {
 }
 
 impl<'a> Reports<'a> {
-    pub fn new(context: Context<'a>) -> Self {
+    pub fn new(context: Context<'a>, on_progress: OnProgress<'a>) -> Self {
         Self {
+            on_progress,
+            started_ms: context.net.wall_ms(),
             context,
             shown: BTreeMap::new(),
             remarks: BTreeSet::new(),
@@ -118,15 +124,16 @@ impl<'a> Reports<'a> {
     }
 
     /// Returns the current errors if they have changed, or if `status` would soon ignore them.
-    pub fn errors_to_store(&self) -> Option<RunErrors> {
+    pub fn errors_to_store(&self, options: &RunOptions) -> Option<RunErrors> {
         let errors = RunErrors {
             messages: self.current.values().flatten().cloned().collect(),
             time_ms: self.context.net.wall_ms(),
+            flags: Some(RunFlags::of(options, self.started_ms)),
         };
         let is_stored = self.stored.as_ref().is_some_and(|it| {
             let is_recent =
                 errors.time_ms.abs_diff(it.time_ms) < millis(self.context.timing.stale) / 3;
-            it.messages == errors.messages && (is_recent || it.messages.is_empty())
+            it.messages == errors.messages && is_recent
         });
         (!is_stored).then_some(errors)
     }
@@ -171,7 +178,7 @@ impl<'a> Reports<'a> {
         shown.is_some_and(|(_, time)| self.context.now().since(*time) < REPEAT_AFTER)
     }
 
-    /// Completes a snapshot, and sends it to the driver.
+    /// Completes a snapshot, and passes it on.
     pub fn progress(&mut self, mut snapshot: Snapshot) -> Snapshot {
         let now = self.context.now();
         let mut waiting = Vec::new();
@@ -223,7 +230,7 @@ impl<'a> Reports<'a> {
             .zip(snapshot.lag)
             .and_then(|((time, earlier), lag)| time_left(earlier, lag, now.since(time)));
         (snapshot.errors, snapshot.groups_copied_ms) = (self.errors, self.groups_copied_ms);
-        self.context.net.notify(Notice::Progress(snapshot.clone()));
+        (self.on_progress)(snapshot.clone());
         snapshot
     }
 }

@@ -1,16 +1,13 @@
 //! `mirror restart`: deletes a stopped copy, so that `run` copies the topic again.
 
-use crate::Timing;
-use crate::cleanup::{Cleanup, check_compaction, check_log_start};
-use crate::client::Topic;
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
+use crate::readiness::{Readiness, Severity};
 use crate::state::{self, Change, Key};
-use crate::tasks::{about, check_code, some_of};
-use crate::topics::View;
-use crate::validate::{Validated, validate};
+use crate::tasks::{about, check_code, copy_of, some_of};
+use crate::{RunOptions, Timing};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
@@ -18,7 +15,7 @@ use thalweg_wire::messages::DeleteTopicsRequest;
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::mirror::MirrorState;
 
-const AWAIT_STOP: &str = "leave `thalweg mirror run` running, which stops the copy if this lasts";
+const AWAIT_STOP: &str = "leave `thalweg mirror run` running, which stops a copy that differs";
 const SAVE_OFFSETS: &str = "unless `thalweg mirror move-group --back` has returned them first";
 
 /// Deletes stopped copies, and returns what was deleted. Without `is_confirmed` it deletes nothing,
@@ -135,10 +132,6 @@ async fn check_stopped(
     if !situation.source.topology.topics.contains_key(name) {
         return refuse("the source no longer has it, so it is the last copy");
     }
-    let count = |view: &View| view.topology.topic(name).map(Topic::partition_count);
-    let indexes = 0..count(&situation.source)?.min(count(&situation.target)?);
-    let subjects = indexes.map(|index| situation.subject(copy, index));
-    let subjects: Vec<_> = subjects.collect::<Result<_, _>>()?;
     // The source must be able to serve every partition.
     let routes = situation.source.topology.routes(name)?;
     all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
@@ -146,26 +139,21 @@ async fn check_stopped(
     if let Some(reason) = situation.divergence(copy).or(reported) {
         return Ok(reason);
     }
-    let (context, configs) = (clusters.context, situation.source.configs_of(name)?);
-    for (subject, validated) in subjects.iter().zip(validate(context, &subjects).await) {
-        let explain = |failure| match failure == subject.older_leader() {
-            true => about(AWAIT_STOP, failure),
-            false => failure,
-        };
-        let (checkpoint, survey) = match validated.map_err(explain)? {
-            Validated::Diverged(reason) => return Ok(reason),
-            Validated::Valid(checkpoint, survey) => (checkpoint, survey),
-        };
-        if let Cleanup::Different(reason) =
-            check_log_start(context, &subject.pair, &survey, configs).await?
-        {
-            return Ok(reason);
+    let options = RunOptions::default();
+    let mut readiness = Readiness::new(clusters.context, &options);
+    readiness
+        .assess_copies(situation, std::slice::from_ref(name))
+        .await;
+    match readiness.found.obstacles().max_by_key(|it| it.1) {
+        Some((_, Severity::Different, failure)) => {
+            let diverged = readiness.found.diverged.get(name);
+            return Ok(diverged.unwrap_or(&failure.message).clone());
         }
-        if let Cleanup::Different(reason) =
-            check_compaction(context, situation, subject, &checkpoint).await?
-        {
-            return Ok(reason);
+        Some((_, Severity::Unknown | Severity::Uncopied, failure)) => {
+            return Err(about(AWAIT_STOP, copy_of(failure)));
         }
+        Some((_, Severity::Lasting, failure)) => return Err(copy_of(failure)),
+        Some((_, Severity::Traffic, _)) | None => {}
     }
     refuse("its copy is not stopped. To copy it again all the same, use `thalweg topic delete`")
 }

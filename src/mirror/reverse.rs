@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::Timing;
 use crate::checkpoint::Checkpoint;
-use crate::compare::{Comparison, Pair, Readers};
+use crate::compare::{Pair, compare_range};
 use crate::configs::{Described, set_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::Listing;
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets, epoch_ends};
 use crate::promote::close;
-use crate::readiness::first_open;
+use crate::readiness::open_transaction;
 use crate::state::{self, Binding, Change, CopiedGroup, Key, Parts, State};
 use crate::tasks::{Context, about};
 use thalweg_base::failure::Failure;
@@ -148,6 +148,7 @@ fn bind(
         topic_id: copy.id,
         keep,
         was_compacted: situation.is_compacted(copy),
+        retention: copy.configs.retention_values(),
     };
     let mut changes = vec![Change::set(Key::Binding(id), &binding)];
     let outdated = [Key::Stop, Key::Promotion, Key::LaterWrites, Key::Progress];
@@ -182,15 +183,18 @@ async fn check(
     let ends = all_offsets(&context, &routes, Bound::HighWatermark).await?;
     let stable = all_offsets(&context, &routes, Bound::LastStable).await?;
     let mut pairs = Vec::new();
-    for (route, &current) in routes.iter().zip(&ends) {
+    for ((route, current), stable) in routes.iter().zip(ends).zip(stable) {
         let pair = situation.pair(&copy.name, route.index)?;
         let end = promotion.end_of(route.index);
         check_end(&pair, current, end)?;
         let checkpoint = situation.state.checkpoints.get(&(copy.id, route.index));
         check_prefix(context, &pair, end, checkpoint).await?;
+        if stable < current {
+            return Err(open_transaction(route, stable));
+        }
         pairs.push((pair, end));
     }
-    first_open(&routes, &stable, &ends).map_or(Ok(pairs), Err)
+    Ok(pairs)
 }
 
 fn check_end(pair: &Pair, current: i64, promoted_end: i64) -> Result<(), Failure> {
@@ -211,16 +215,8 @@ pub async fn check_prefix(
     end: i64,
     checkpoint: Option<&Checkpoint>,
 ) -> Result<(), Failure> {
-    let mut comparison = Comparison::for_truncation();
-    comparison
-        .read(&mut Readers::new(
-            context,
-            pair,
-            (end - 1).max(0)..end,
-            None,
-        ))
-        .await?;
-    let mut is_truncated = comparison.outcome.difference.is_some();
+    let outcome = compare_range(context, pair, (end - 1).max(0)..end).await?;
+    let mut is_truncated = outcome.difference.is_some();
     if let Some(checkpoint) = checkpoint {
         let epoch = [(pair.source.clone(), checkpoint.leader_epoch)];
         let found = epoch_ends(&context, &epoch).await.remove(0)?;

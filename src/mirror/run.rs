@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use crate::checkpoint::Checkpoint;
 use crate::chunk::find_vanished;
-use crate::client::{Client, Route, Topology};
 use crate::compare::{Outcome, compare_all};
 use crate::copier::{
     AppendPlan, Appender, Copier, FetchPlan, GapCheck, PartitionKey, Save, Snapshot,
@@ -14,11 +13,12 @@ use crate::groups::GroupSync;
 use crate::network::{Channel, Network, Side};
 use crate::partitions::{self, Appended, Fetched, Results, for_each};
 use crate::reports::{Reports, TOPICS};
+use crate::routing::{Client, Route, Topology};
 use crate::state::{Change, Key, State, TopicState};
 use crate::tasks::{Context, Tasks, some_of};
 use crate::topics::{Round, TopicSync};
 use crate::validate::{Subject, Validated, validate_running};
-use crate::{Notice, RunOptions};
+use crate::{Notice, OnProgress, RunOptions};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 
@@ -79,7 +79,7 @@ struct Run<'a> {
     scan_at: Ticks,
     report_at: Ticks,
     reports: Reports<'a>,
-    /// The key of this mirror's errors, once it has a copy and so a state topic.
+    /// The key of this mirror's errors, once there is a state topic.
     errors_key: Option<Key>,
 }
 
@@ -88,7 +88,11 @@ struct Run<'a> {
 /// # Errors
 /// A cluster cannot be used at the start. With `until_caught_up`, a topic is stopped, or nothing
 /// has been copied for `Timing::command` because of a failure.
-pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure> {
+pub async fn run(
+    net: &dyn Network,
+    options: &RunOptions,
+    on_progress: OnProgress<'_>,
+) -> Result<(), Failure> {
     let timing = options.timing;
     let context = Context { net, timing };
     let mut topics = Box::new(TopicSync::new(context, options));
@@ -97,7 +101,7 @@ pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure>
         false => topics.round().await,
     });
     let first_round = first_round.await?;
-    let mut run = Run::new(context, options);
+    let mut run = Run::new(context, options, on_progress);
     run.on_event(Event::Topics(topics, Ok(first_round)));
     let mut outcome = None;
     while !net.is_stopping() && outcome.is_none() {
@@ -150,7 +154,7 @@ impl<T> Repeating<T> {
 }
 
 impl<'a> Run<'a> {
-    fn new(context: Context<'a>, options: &'a RunOptions) -> Self {
+    fn new(context: Context<'a>, options: &'a RunOptions, on_progress: OnProgress<'a>) -> Self {
         let client = |side| Client::new(context, side);
         let routing = [Side::Source, Side::Target].map(|side| client(side).for_routing());
         let groups = (!options.skips_groups).then(|| Box::new(GroupSync::new(context)));
@@ -160,7 +164,7 @@ impl<'a> Run<'a> {
             context,
             options,
             copier: Copier::new(options),
-            tasks: Tasks::new(),
+            tasks: Tasks::default(),
             fetches: BTreeMap::new(),
             appends: BTreeMap::new(),
             validations: 0,
@@ -170,7 +174,7 @@ impl<'a> Run<'a> {
             saving: Repeating::new(Some((client(Side::Target), Box::default()))),
             scan_at: Ticks(0),
             report_at: Ticks(0),
-            reports: Reports::new(context),
+            reports: Reports::new(context, on_progress),
             errors_key: None,
         }
     }
@@ -292,7 +296,11 @@ impl<'a> Run<'a> {
     fn plan_save(&mut self, is_last: bool) -> Save {
         let (now, now_ms) = (self.context.now(), self.context.net.wall_ms());
         let mut save = self.copier.plan_save(now, now_ms, is_last);
-        if let Some((key, errors)) = self.errors_key.clone().zip(self.reports.errors_to_store()) {
+        if let Some((key, errors)) = self
+            .errors_key
+            .clone()
+            .zip(self.reports.errors_to_store(self.options))
+        {
             save.changes.push(Change::set(key, &errors));
             save.errors = Some(errors);
         }
@@ -380,7 +388,7 @@ impl<'a> Run<'a> {
         self.reports.failure(TOPICS, result.as_ref().err());
         let has_created = result.as_ref().is_ok_and(|it| it.has_created);
         if let Ok(mut round) = result {
-            if self.errors_key.is_none() && !round.copies.is_empty() {
+            if self.errors_key.is_none() && round.has_state_topic {
                 let selection = self.options.topics.identity();
                 self.errors_key = Some(Key::Errors(format!("{} {selection}", round.cluster_id)));
             }
@@ -433,7 +441,7 @@ impl<'a> Run<'a> {
     /// Stores the last checkpoints. `outcome` is that of `until_caught_up`.
     async fn finish(mut self, outcome: Option<Result<(), Failure>>) -> Result<(), Failure> {
         let context = self.context;
-        self.tasks = Tasks::new();
+        self.tasks = Tasks::default();
         let save = self.plan_save(true);
         let mut client = Client::new(context.with_timeout(context.timing.metadata), Side::Target);
         let mut state = self.saving.idle.take().map(|it| it.1).unwrap_or_default();

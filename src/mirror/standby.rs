@@ -6,7 +6,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::Timing;
-use crate::client::{Client, Topic};
+use crate::configs::{Configs, is_suspended};
+use crate::routing::{Client, Topic};
 
 use crate::network::{Network, Side};
 use crate::promote::{
@@ -59,12 +60,13 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
     let (mut changes, mut aborted) = (Vec::new(), BTreeMap::new());
     for name in pending {
         let closed = close(&target.context, &view.topology.routes(&name)?).await?;
+        let id = view.topology.topics[&name].id;
         let promotion = Promotion {
+            retention: retention_of(&view, &state, &name)?,
             ends: closed.iter().map(|(before, _)| *before).collect(),
             is_forced: true,
             is_complete: false,
         };
-        let id = view.topology.topics[&name].id;
         changes.push(Change::set(Key::Promotion(id), &promotion));
         aborted.insert(
             id,
@@ -91,9 +93,33 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
                 .notes
                 .extend(possible_losses(&state, id, &topic.ends, aborted, now_ms));
             topic.notes.extend(outdated_groups(&state, id));
+            topic
+                .notes
+                .extend(retention_note(&view, &topic.name, &promotion));
         }
     }
     Ok(promoted)
+}
+
+/// Returns the retention that a copy gets back. It keeps one that its operator has set.
+fn retention_of(view: &View, state: &State, name: &str) -> Result<Configs, Failure> {
+    if !is_suspended(&view.configs_of(name)?.values) {
+        return Ok(Configs::new());
+    }
+    let id = view.topology.topics[name].id;
+    Ok(state.bindings[&id].retention.clone())
+}
+
+fn retention_note(view: &View, name: &str, promotion: &Promotion) -> Option<String> {
+    let retention = &promotion.retention;
+    if retention.is_empty() || is_suspended(retention) {
+        let note = "the original's retention is unknown; set retention.ms and retention.bytes";
+        return is_suspended(&view.configs_of(name).ok()?.values).then(|| note.to_owned());
+    }
+    let values = some_of(retention.iter().map(|(key, it)| format!("{key}={it}")));
+    Some(format!(
+        "retention applies now, also to unread records: {values}"
+    ))
 }
 
 /// Fails for copies of several clusters, because it is not known which of those is lost.
@@ -130,6 +156,7 @@ async fn note_unbound(
         topic_id: Uuid::nil(),
         keep: false,
         was_compacted: false,
+        retention: Configs::new(),
     };
     let ids = names.iter().map(|name| view.topology.topics[name].id);
     let unbound = ids.filter(|id| !state.bindings.contains_key(id));

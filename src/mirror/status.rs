@@ -1,19 +1,20 @@
 //! `mirror status`: the state and lag of each copy, as reported by `run` or as measured now.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::Timing;
-use crate::client::Client;
-use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::copies::{Clusters, Situation};
 use crate::later_writes::later_writes;
 use crate::network::Network;
+use crate::readiness::{About, Readiness, Severity};
+use crate::routing::Client;
+use crate::selection::Selected;
 use crate::state::{Parts, Progress, State, TopicState};
 use crate::tasks::{Context, millis};
 use crate::topics::{View, check_state};
-use crate::validate::{Proof, Subject, Survey, Validated, survey, truncated, validate};
+use crate::{RunOptions, Timing};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
@@ -26,10 +27,13 @@ pub struct Status {
     pub source_error: Option<String>,
     /// The source's topics that are not copied, if the source was asked.
     pub uncopied: Vec<Arc<str>>,
+    /// The copies that `run` excludes by now.
+    pub excluded: BTreeSet<Arc<str>>,
     /// The groups whose offsets follow the source, and those that have moved.
     pub copied_groups: Vec<String>,
     pub moved_groups: Vec<String>,
-    /// What has recently kept `run` from copying groups, configs, ACLs or quotas.
+    /// What has recently kept `run` from copying groups, configs, ACLs or quotas, and what
+    /// `promote` would refuse if the source was asked.
     pub errors: Vec<String>,
 }
 
@@ -52,6 +56,7 @@ impl Status {
     pub fn is_caught_up(&self) -> bool {
         let is_caught_up = |it: &TopicStatus| match it.state {
             TopicState::Promoted => it.reason.is_none(),
+            _ if self.excluded.contains(&it.name) => true,
             TopicState::SourceDeleted => it.is_backup,
             TopicState::Stopped => false,
             _ => it.lag == Some(0),
@@ -89,12 +94,9 @@ pub async fn status(net: &dyn Network, timing: &Timing) -> Result<Status, Failur
             status
                 .uncopied
                 .retain(|name| status.topics.iter().all(|it| it.name != *name));
-            measure(
-                context.with_timeout(timing.metadata),
-                &situation,
-                &mut status.topics,
-            )
-            .await;
+            clusters.context = context.with_timeout(timing.metadata);
+            find_later_writes(clusters.context, &situation, &mut status.topics).await;
+            measure(&mut clusters, &situation, &mut status).await;
         }
         Err(failure) if failure.is_retriable() => status.source_error = Some(failure.message),
         Err(failure) => return Err(failure),
@@ -148,12 +150,38 @@ async fn reported(target: &mut Client<'_>) -> Result<Status, Failure> {
         .values()
         .filter(|it| now_ms.abs_diff(it.time_ms) <= stale_ms);
     Ok(Status {
+        excluded: mark_excluded(&state, &view, &target.context.timing, &mut topics)?,
         topics,
         errors: errors.flat_map(|it| it.messages.clone()).collect(),
         copied_groups: copied.cloned().collect(),
         moved_groups: moved.iter().copied().cloned().collect(),
         ..Status::default()
     })
+}
+
+/// Returns the copies that `run` excludes, and gives them that reason.
+fn mark_excluded(
+    state: &State,
+    target: &View,
+    timing: &Timing,
+    topics: &mut [TopicStatus],
+) -> Result<BTreeSet<Arc<str>>, Failure> {
+    let mut by_source = BTreeMap::new();
+    for source in BTreeSet::from_iter(state.bindings.values().map(|it| &it.cluster_id)) {
+        by_source.insert(source, Selected::of(state, source, timing)?);
+    }
+    let mut excluded = BTreeSet::new();
+    for topic in topics {
+        let copy = target.topology.topics.get(&topic.name);
+        if let Some(binding) = copy.and_then(|it| state.bindings.get(&it.id))
+            && by_source[&binding.cluster_id].excludes(&topic.name)
+            && topic.state != TopicState::Promoted
+        {
+            topic.set(TopicState::NotRunning, "the mirror excludes it");
+            excluded.insert(topic.name.clone());
+        }
+    }
+    Ok(excluded)
 }
 
 impl TopicStatus {
@@ -201,8 +229,12 @@ impl TopicStatus {
     }
 }
 
-/// Sets the lag of the topics whose partitions are all known to continue the source.
-async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [TopicStatus]) {
+/// Gives a reason to the promoted topics whose source has been written to since.
+async fn find_later_writes(
+    context: Context<'_>,
+    situation: &Situation,
+    topics: &mut [TopicStatus],
+) {
     let is_wrong_source = situation.names_or_all(&[]).is_empty();
     let mut promoted = Vec::new();
     for topic in topics
@@ -222,67 +254,41 @@ async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [Topi
         let topic = topics.iter_mut().find(|it| it.name == name);
         topic.expect("it was passed").reason = Some(failure.message);
     }
-    let (mut measured, mut subjects) = (Vec::new(), Vec::new());
-    for topic in topics
-        .iter_mut()
-        .filter(|it| it.state != TopicState::Promoted && !it.state.has_ended())
-    {
-        let copy = situation.copy(&topic.name);
-        if let Some(reason) = copy.as_ref().ok().and_then(|it| situation.divergence(it)) {
-            topic.set(TopicState::Stopped, &reason);
-            continue;
-        }
-        match copy.and_then(|copy| subjects_of(situation, &copy)) {
-            Ok(of_topic) => {
-                measured.push((topic, of_topic.len()));
-                subjects.extend(of_topic);
-            }
-            Err(failure) => drop(topic.reason.get_or_insert(failure.message)),
-        }
-    }
-    let mut surveys = subjects.iter().zip(survey(&context, &subjects).await);
-    for (topic, count) in measured {
-        topic.lag = Some(0);
-        for (subject, survey) in Vec::from_iter(surveys.by_ref().take(count)) {
-            match async { lag_of(context, subject, survey?).await }.await {
-                Ok(Ok(lag)) => topic.lag = topic.lag.map(|sum| sum + lag),
-                Ok(Err(reason)) => topic.set(TopicState::Stopped, &reason),
-                Err(failure) => {
-                    topic.lag = None;
-                    topic.reason.get_or_insert(failure.message);
-                }
-            }
-        }
-    }
 }
 
-fn subjects_of(situation: &Situation, copy: &KnownCopy<'_>) -> Result<Vec<Subject>, Failure> {
-    let indexes = 0..situation.partition_count(&copy.name)?;
-    indexes
-        .map(|index| situation.subject(copy, index))
-        .collect()
-}
-
-/// Returns a partition's lag, or why it has diverged.
-async fn lag_of(
-    context: Context<'_>,
-    subject: &Subject,
-    survey: Survey,
-) -> Result<Result<i64, String>, Failure> {
-    let (source, end) = (survey.source, survey.target.end);
-    match subject.prove(&survey) {
-        Proof::Truncated(offset) => Ok(Err(truncated(subject, offset, &survey))),
-        _ if source.end > end => Ok(Ok((source.end - end.max(source.start)).max(1))),
-        Proof::Complete => Ok(Ok(0)),
-        // Equal ends prove nothing about the records.
-        Proof::CompareFrom(_) => match validate(context, std::slice::from_ref(subject))
-            .await
-            .remove(0)?
+/// Sets the lag of the copies that continue the source, and adds what `promote` would refuse.
+async fn measure(clusters: &mut Clusters<'_>, situation: &Situation, status: &mut Status) {
+    let options = RunOptions {
+        skips_groups: !situation.selected.has_groups,
+        skips_acls: !situation.selected.has_acls,
+        ..RunOptions::default()
+    };
+    let mut rows = BTreeMap::from_iter(status.topics.iter_mut().map(|it| (it.name.clone(), it)));
+    rows.retain(|name, it| {
+        it.state != TopicState::Promoted && !it.state.has_ended() && !status.excluded.contains(name)
+    });
+    let missing = status
+        .uncopied
+        .iter()
+        .filter(|it| situation.selected.requires(it));
+    let names = Vec::from_iter(rows.keys().chain(missing).cloned());
+    let mut readiness = Readiness::new(clusters.context, &options);
+    readiness.is_quick = true;
+    readiness.assess(clusters, situation, &names).await;
+    let found = readiness.found;
+    for (name, row) in &mut rows {
+        row.lag = found.lags.get(name).copied();
+        if let Some(reason) = found.diverged.get(name) {
+            row.set(TopicState::Stopped, reason);
+        }
+    }
+    for (about, _, failure) in found.obstacles().filter(|it| it.1 > Severity::Traffic) {
+        if let About::Topic(name) = about
+            && let Some(row) = rows.get_mut(name).filter(|it| it.lag.is_none())
         {
-            Validated::Valid(checkpoint, survey) => {
-                Ok(Ok((survey.source.end - checkpoint.offset).max(0)))
-            }
-            Validated::Diverged(reason) => Ok(Err(reason)),
-        },
+            row.reason.get_or_insert(failure.message.clone());
+        } else {
+            status.errors.push(failure.message.clone());
+        }
     }
 }

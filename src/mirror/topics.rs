@@ -8,12 +8,13 @@ use uuid::Uuid;
 use crate::RunOptions;
 use crate::access;
 use crate::checkpoint::{CaughtUp, Checkpoint};
-use crate::client::{Client, Topology};
 use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
 use crate::later_writes::{changed_reports, later_writes};
 use crate::network::Side;
+use crate::routing::{Client, Topology};
+use crate::selection::{Selected, add_hidden, copies_of};
 use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
-use crate::tasks::{Context, millis, some_of};
+use crate::tasks::{Context, millis};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
@@ -50,6 +51,7 @@ pub struct Round {
     promoted: Vec<Arc<str>>,
     /// Whether topics or partitions were created, so that the next round should follow at once.
     pub has_created: bool,
+    pub has_state_topic: bool,
     /// The size of the largest request that the target accepts.
     pub request_bytes_max: Option<usize>,
     /// The id of the source's cluster.
@@ -190,22 +192,21 @@ impl<'a> TopicSync<'a> {
 
     pub async fn round(&mut self) -> Result<Round, Failure> {
         let is_selected = |name: &str| self.options.topics.contains(name);
-        let source = View::read(&mut self.source, is_selected).await?;
+        let mut source = View::read(&mut self.source, is_selected).await?;
         let target = View::read(&mut self.target, is_selected).await?;
         source.topology.check_differs_from(&target.topology)?;
         // The state is read last. `reverse` writes it before it sets `mirroring`.
         self.state.update(&mut self.target, Parts::All).await?;
+        let copies = copies_of(&self.state, &source.topology, &target.topology);
+        let is_first_run = copies.is_empty();
+        add_hidden(&mut self.source, &mut source.topology, copies, is_selected).await?;
         let (mut round, mut plan) = (Round::default(), Plan::default());
         round.cluster_id.clone_from(&source.topology.cluster_id);
-        if self
-            .state
-            .bindings
-            .values()
-            .all(|it| it.cluster_id != round.cluster_id)
-        {
+        if is_first_run {
             check_direction(&source, &target)?;
         }
-        if !target.topology.topics.contains_key(state::STATE_TOPIC) && !source.configs.is_empty() {
+        round.has_state_topic = target.topology.topics.contains_key(state::STATE_TOPIC);
+        if !round.has_state_topic && !source.configs.is_empty() {
             state::create(&mut self.target).await?;
         }
         let views = [&source.topology, &target.topology];
@@ -213,11 +214,7 @@ impl<'a> TopicSync<'a> {
             .errors
             .extend(self.options.topics.check_names(views).err());
         let suspects = std::mem::take(&mut self.suspects);
-        let names = source
-            .topology
-            .topics
-            .keys()
-            .chain(target.topology.topics.keys());
+        let names = views.into_iter().flat_map(|it| it.topics.keys());
         for name in BTreeSet::from_iter(names.filter(|it| is_selected(it))) {
             let planned = match target.topology.topics.contains_key(name) {
                 true => self.plan_copy(name, [&source, &target], &suspects, &mut round, &mut plan),
@@ -229,7 +226,8 @@ impl<'a> TopicSync<'a> {
         }
         self.perform(plan, &mut round).await?;
         round.request_bytes_max = configs::request_bytes_max(&self.target, &target.topology).await;
-        self.look_at_source([&source, &target], &mut round).await?;
+        self.note_later_writes([&source, &target], &mut round)
+            .await?;
         self.forget_obstacles(&round).await?;
         if !self.suspects.is_empty() {
             self.source.switch_broker();
@@ -242,21 +240,12 @@ impl<'a> TopicSync<'a> {
         Ok(round)
     }
 
-    /// Notes the topics that the source has deleted, and the promoted ones that it has written to.
-    async fn look_at_source(
+    /// Notes the promoted topics that the source has written to.
+    async fn note_later_writes(
         &mut self,
         [source, target]: [&View; 2],
         round: &mut Round,
     ) -> Result<(), Failure> {
-        let names = round.copies.iter().map(|it| it.name.clone());
-        let absent = Vec::from_iter(names.filter(|it| !source.topology.topics.contains_key(it)));
-        let deleted = self
-            .source
-            .deleted(absent.iter().map(|it| &**it).collect())
-            .await?;
-        for copy in &mut round.copies {
-            copy.is_deleted = deleted.contains(&&*copy.name);
-        }
         let written = later_writes(
             self.source.context,
             [source, target],
@@ -271,16 +260,17 @@ impl<'a> TopicSync<'a> {
         self.state.write(&mut self.target, changes).await
     }
 
-    /// Removes the stored obstacles that are overcome, or that no mirror has reported for a while.
+    /// Removes the stored obstacles that are overcome, excluded, or no longer reported.
     async fn forget_obstacles(&mut self, round: &Round) -> Result<(), Failure> {
         let (now_ms, stale_ms) = (
             self.target.context.net.wall_ms(),
             millis(self.options.timing.stale),
         );
+        let selected = Selected::of(&self.state, &round.cluster_id, &self.options.timing)?;
         let outdated = self.state.obstacles.iter().filter(|(name, reported)| {
             match self.options.topics.contains(name) {
                 true => !round.obstacles.contains_key(name.as_str()),
-                false => now_ms.abs_diff(reported.time_ms) > stale_ms,
+                false => selected.excludes(name) || now_ms.abs_diff(reported.time_ms) > stale_ms,
             }
         });
         let changes = outdated.map(|(name, _)| Change::remove(Key::Obstacle(name.clone())));
@@ -329,11 +319,15 @@ impl<'a> TopicSync<'a> {
         // A backup whose binding was lost with the state topic still has its configs.
         let is_backup =
             stored.is_none() && configs.is_backup() && !source.configs_of(name)?.is_backup();
+        let retention = of_source
+            .filter(|_| !is_replaced)
+            .map(Described::retention_values);
         let seen = Binding {
             cluster_id: source.topology.cluster_id.clone(),
             topic_id: source_id,
             keep: self.options.keep || is_backup,
             was_compacted: configs.is_compacted() || of_source.is_some_and(Described::is_compacted),
+            retention: retention.unwrap_or_default(),
         };
         let binding = plan_binding(name, topic.id, stored, seen, plan);
         let stop = self.stop_of(topic.id, is_replaced, suspects);
@@ -345,7 +339,7 @@ impl<'a> TopicSync<'a> {
             delete_retention_ms: of_source
                 .and_then(|it| it.number("delete.retention.ms"))
                 .unwrap_or(0),
-            is_deleted: false,
+            is_deleted: on_source.is_none(),
             checkpoints: (0..topic.partition_count()).map(checkpoint).collect(),
             stop,
         };
@@ -409,10 +403,10 @@ fn plan_changes(
         plan.partitions.push((name.clone(), count));
     }
     let configs = source.configs_of(name)?;
-    round.remarks.extend(uncopied_configs(name, configs));
+    round.remarks.extend(configs.remarks(name));
     // A topic that an operator has set to `mirroring` may have other records, which the source's
-    // retention must not delete. A checkpoint shows that a partition was validated.
-    let changes = configs.changes_for(target, copy.binding.keep);
+    // compaction must not delete. A checkpoint shows that a partition was validated.
+    let changes = configs.suspended().changes_for(target, copy.binding.keep);
     if !changes.is_empty()
         && copy
             .checkpoints
@@ -425,19 +419,17 @@ fn plan_changes(
     Ok(())
 }
 
-pub fn uncopied_configs(name: &str, configs: &Described) -> Option<String> {
-    let keys = (!configs.others.is_empty()).then(|| some_of(&configs.others))?;
-    Some(format!("{name}: these configs are not copied: {keys}"))
-}
-
 /// Returns the binding of the target's topic `id`, and plans to store it if it has changed.
 fn plan_binding(
     name: &Arc<str>,
     id: Uuid,
     stored: Option<&Binding>,
-    seen: Binding,
+    mut seen: Binding,
     plan: &mut Plan,
 ) -> Binding {
+    if let Some(stored) = stored.filter(|_| seen.retention.is_empty()) {
+        seen.retention.clone_from(&stored.retention);
+    }
     let was_kept = stored.is_some_and(|it| it.keep);
     let bound_id = stored.map(|it| it.topic_id).filter(|it| !it.is_nil());
     let binding = Binding {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::batches::Batch;
 use crate::checkpoint::{Checkpoint, Fingerprint};
-use crate::client::Client;
 use crate::compare::{Comparison, Pair, Readers};
 use crate::gap_marker::{GapMarker, marker_missed};
 use crate::network::{Channel, Side};
@@ -16,6 +15,7 @@ use crate::partitions::{
     Bound, EpochEnd, FetchLimits, Fetched, Results, check_mirroring, epoch_ends, fetch, for_each,
     list_offsets,
 };
+use crate::routing::Client;
 use crate::state::{Parts, State};
 use crate::tasks::Context;
 use thalweg_base::Span;
@@ -187,10 +187,11 @@ async fn probe_last_batches(
             let items = probes
                 .iter()
                 .map(|(position, offset, _)| (subjects[*position].pair.source.clone(), *offset));
+            let stored = probes.iter().find_map(|(_, _, last)| *last);
             let limits = FetchLimits {
                 bytes: partition_bytes * probes.len(),
                 partition_bytes,
-                wait: Span(0),
+                wait: stored.map_or(Span(0), |_| context.timing.stored_wait()),
             };
             let fetched = fetch(context, Channel::Admin, &Vec::from_iter(items), limits).await;
             for (&(position, offset, last), result) in
@@ -214,18 +215,22 @@ async fn probe_last_batches(
 pub async fn validate(context: Context<'_>, subjects: &[Subject]) -> Results<Validated> {
     let mut results = Vec::new();
     for (subject, survey) in subjects.iter().zip(survey(&context, subjects).await) {
-        results.push(match survey.map(|it| (subject.prove(&it), it)) {
-            Ok((Proof::Complete, survey)) => Ok(Validated::Valid(subject.base(&survey), survey)),
-            Ok((Proof::Truncated(offset), survey)) => {
-                Ok(Validated::Diverged(truncated(subject, offset, &survey)))
-            }
-            Ok((Proof::CompareFrom(offset), survey)) => {
-                compare_tail(context, subject, survey, offset).await
-            }
-            Err(failure) => Err(failure),
-        });
+        results.push(async { conclude(context, subject, survey?).await }.await);
     }
     results
+}
+
+/// Validates a partition whose leaders have been surveyed.
+pub async fn conclude(
+    context: Context<'_>,
+    subject: &Subject,
+    survey: Survey,
+) -> Result<Validated, Failure> {
+    match subject.prove(&survey) {
+        Proof::Complete => Ok(Validated::Valid(subject.base(&survey), survey)),
+        Proof::Truncated(offset) => Ok(Validated::Diverged(truncated(subject, offset, &survey))),
+        Proof::CompareFrom(offset) => compare_tail(context, subject, survey, offset).await,
+    }
 }
 
 /// Validates for `run`, whose checkpoints and view of the topics another process may have outdated.
@@ -265,7 +270,7 @@ async fn confirm(
 }
 
 /// Describes a source that has lost the records from `offset` on.
-pub fn truncated(subject: &Subject, offset: i64, survey: &Survey) -> String {
+fn truncated(subject: &Subject, offset: i64, survey: &Survey) -> String {
     let cause = match subject.pair.source.topic_id.is_nil() {
         true => "was truncated or created again",
         false => "was truncated",

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::Timing;
+use crate::RunOptions;
 use crate::access::{Kind, compare_access};
-use crate::client::Route;
+use crate::cleanup::{Cleanup, check_log_start};
 use crate::compare::{Difference, Outcome, Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::{Clusters, KnownCopy, Situation};
@@ -12,6 +12,8 @@ use crate::groups::compare_groups;
 use crate::later_writes::has_records;
 use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
+use crate::readiness::{About, Findings, Readiness, Severity};
+use crate::routing::Route;
 use crate::state::{Promotion, WayBack};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
@@ -19,18 +21,6 @@ use thalweg_base::{Span, Ticks};
 
 /// How often a partition is read again after a failure, such as a leader change.
 const ATTEMPTS: u32 = 5;
-
-#[derive(Clone, Debug, Default)]
-pub struct VerifyOptions {
-    /// The topics to compare, or none for all copies.
-    pub topics: Vec<String>,
-    /// The most bytes to read per second from each side.
-    pub rate: Option<u64>,
-    pub skips_groups: bool,
-    pub skips_acls: bool,
-    pub skips_quotas: bool,
-    pub timing: Timing,
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
@@ -55,12 +45,42 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    /// Adds the verdict on a part, with a prefix before each of its lines.
+    fn add(&mut self, prefix: &str, part: Self) {
+        let prefixed = |lines: Vec<String>| lines.into_iter().map(|it| format!("{prefix}{it}"));
+        self.equal += part.equal;
+        self.differences.extend(prefixed(part.differences));
+        self.unverified.extend(prefixed(part.unverified));
+        self.notes.extend(prefixed(part.notes));
+    }
+
     pub fn is_equal(&self) -> bool {
         self.differences.is_empty() && self.unverified.is_empty()
     }
 }
 
 impl Verification {
+    /// Begins with what `promote` would refuse, except for what the comparison itself waits for.
+    fn of(found: &Findings, situation: &Situation, names: &[Arc<str>]) -> Self {
+        let mut all = Self::default();
+        all.topics
+            .extend(names.iter().map(|it| (it.clone(), Verdict::default())));
+        for (about, severity, failure) in found.obstacles() {
+            let is_missing = matches!(about, About::Topic(name) if !situation.has_copy(name));
+            let verdict = match about {
+                About::Topic(name) => &mut all.topics[names.partition_point(|it| it < name)].1,
+                About::Groups => &mut all.groups,
+                About::Acls => &mut all.access,
+            };
+            if severity == Severity::Different {
+                verdict.differences.push(failure.message.clone());
+            } else if severity >= Severity::Unknown || is_missing {
+                verdict.unverified.push(failure.message.clone());
+            }
+        }
+        all
+    }
+
     fn verdicts(&self) -> impl Iterator<Item = &Verdict> {
         self.topics
             .iter()
@@ -79,20 +99,31 @@ impl Verification {
 }
 
 /// Compares both sides up to the source's ends. It waits `Timing::command` in all for the copy to
-/// reach them.
+/// reach them. Without `topics`, it compares all that `run` has selected.
 ///
 /// # Errors
 /// A cluster cannot be read, or a named topic is no copy.
-pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verification, Failure> {
+pub async fn verify(
+    net: &dyn Network,
+    options: &RunOptions,
+    topics: &[String],
+) -> Result<Verification, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
-    let situation = context
-        .retry(async || clusters.read(&options.topics).await)
-        .await?;
-    let names = situation.names_or_all(&options.topics);
+    let situation = context.retry(async || clusters.read(topics).await).await?;
+    let mut names = situation.names_or_selected(topics);
     if names.is_empty() {
         return Err(Failure::failed("the target has no copies from this source"));
     }
+    for name in topics {
+        situation.copy(name)?;
+    }
+    let mut readiness = Readiness::new(context, options);
+    readiness.is_quick = true;
+    readiness
+        .assess_with_retries(&mut clusters, &situation, &names)
+        .await;
+    let mut verification = Verification::of(&readiness.found, &situation, &names);
     let mut verifier = Verifier {
         clusters,
         options,
@@ -100,29 +131,23 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
         routing: None,
         failing_since: None,
     };
-    let mut verification = Verification::default();
-    for name in &names {
-        let copy = situation.copy(name)?;
-        let mut verdict = Verdict::default();
-        if let Err(failure) = verifier.topic(&situation, &copy, &mut verdict).await {
+    for (name, verdict) in &mut verification.topics {
+        if situation.has_copy(name)
+            && let Err(failure) = verifier.topic(&situation, name, verdict).await
+            && !verdict.unverified.contains(&failure.message)
+        {
             verdict.unverified.push(failure.message);
         }
-        verification.topics.push((name.clone(), verdict));
     }
+    names.retain(|it| situation.copy(it).is_ok());
     if !options.skips_groups {
-        match context
-            .retry(async || compare_groups(context, &situation, &names).await)
-            .await
-        {
-            Ok(verdict) => verification.groups = verdict,
+        let compare = async || compare_groups(context, &situation, &names).await;
+        match context.retry(compare).await {
+            Ok(verdict) => verification.groups.add("", verdict),
             Err(failure) => verification.groups.unverified.push(failure.message),
         }
     }
-    let kinds = [
-        (Kind::Acls, options.skips_acls),
-        (Kind::Quotas, options.skips_quotas),
-    ];
-    for (kind, _) in kinds.into_iter().filter(|(_, is_skipped)| !is_skipped) {
+    for kind in Kind::selected(options) {
         let verdict = &mut verification.access;
         let compared =
             compare_access(&mut verifier.clusters, &situation, kind, &names, verdict).await;
@@ -130,7 +155,7 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
             .unverified
             .extend(compared.err().map(|it| it.message));
     }
-    if options.topics.is_empty() {
+    if topics.is_empty() {
         verification.uncopied = situation.uncopied();
     }
     Ok(verification)
@@ -138,7 +163,7 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
 
 struct Verifier<'a> {
     clusters: Clusters<'a>,
-    options: &'a VerifyOptions,
+    options: &'a RunOptions,
     /// How much longer the command waits for copies that are behind.
     time_to_wait: Span,
     /// The leaders, if they were looked up again after a failure.
@@ -151,15 +176,13 @@ impl Verifier<'_> {
     async fn topic(
         &mut self,
         situation: &Situation,
-        copy: &KnownCopy<'_>,
+        name: &str,
         verdict: &mut Verdict,
     ) -> Result<(), Failure> {
-        let name = &copy.name;
+        let copy = &situation.copy(name)?;
         let source = situation.source.topology.topic(name)?;
         if let Some(reason) = situation.divergence(copy) {
-            verdict
-                .differences
-                .push(format!("the copy is stopped: {reason}"));
+            verdict.differences = vec![format!("the copy is stopped: {reason}")];
             if crate::topics::is_replaced(copy.binding, source.id) {
                 return Ok(());
             }
@@ -212,7 +235,7 @@ impl Verifier<'_> {
             self.failing_since.get_or_insert(context.now());
             context.sleep(context.timing.checkpoint).await;
             result = self.clusters.note(result);
-            self.routing = self.clusters.read(&self.options.topics).await.ok();
+            self.routing = self.clusters.read(&[copy.name.to_string()]).await.ok();
         }
         result
     }
@@ -230,18 +253,22 @@ impl Verifier<'_> {
         let mut pair = routing.pair(&copy.name, index)?;
         (pair.source.topic_id, pair.target.topic_id) = (copy.binding.topic_id, copy.id);
         let mut found = Verdict::default();
+        let stop = situation.stop_of(copy.id);
         let end = match copy.current_promotion() {
             Some(promotion) => {
                 let way_back = situation.state.ways_back.get(&(copy.id, index));
                 promoted_end(context, &pair, promotion, way_back, &mut found).await?
             }
-            None => {
-                self.copied_end(&pair, situation.stop_of(copy.id), &mut found)
-                    .await?
-            }
+            None => self.copied_end(&pair, stop, &mut found).await?,
         };
         let is_promoted = copy.current_promotion().is_some();
-        let scope = self.scope(situation, copy, end);
+        let scope = Scope {
+            end,
+            is_compacted: situation.is_compacted(copy),
+            is_growing: !is_promoted && copy.stop.is_none(),
+            rate: self.options.rate,
+            retained_ms: None,
+        };
         let mut outcome = compare_all(context, &pair, scope).await?;
         if !is_promoted && situation.has_ended_compaction(copy) {
             let lacking = outcome
@@ -259,30 +286,11 @@ impl Verifier<'_> {
         found
             .differences
             .extend(outcome.difference.map(|it| it.to_string()));
-        found.notes = explain(&outcome, copy, context.net.wall_ms(), &mut found.unverified);
-        let about = |texts: Vec<String>| {
-            texts
-                .into_iter()
-                .map(move |it| format!("partition {index}: {it}"))
-        };
-        verdict.equal += outcome.equal;
-        verdict.differences.extend(about(found.differences));
-        verdict.unverified.extend(about(found.unverified));
-        verdict.notes.extend(about(found.notes));
+        let source = situation.source.configs_of(&copy.name)?;
+        let configs = if is_promoted { copy.configs } else { source };
+        explain(context, &pair, configs, &outcome, &mut found).await?;
+        verdict.add(&format!("partition {index}: "), found);
         Ok(())
-    }
-
-    fn scope(&self, situation: &Situation, copy: &KnownCopy<'_>, end: i64) -> Scope {
-        let is_growing = copy.current_promotion().is_none() && copy.stop.is_none();
-        let source = situation.source.configs_of(&copy.name).ok();
-        let source = source.filter(|it| is_growing && it.retention("retention.bytes").is_none());
-        Scope {
-            end,
-            is_compacted: situation.is_compacted(copy),
-            is_growing,
-            rate: self.options.rate,
-            retained_ms: source.and_then(Described::only_compacted_for_ms),
-        }
     }
 
     /// Returns up to where a partition that is being copied can be compared.
@@ -355,51 +363,53 @@ async fn promoted_end(
 
 fn compare_configs(source: &Described, copy: &KnownCopy<'_>, verdict: &mut Verdict) {
     // The configs of a promoted topic belong to its new cluster.
-    let list = match copy.current_promotion() {
-        Some(_) => &mut verdict.notes,
-        None => &mut verdict.differences,
+    let (list, wanted) = match copy.current_promotion() {
+        Some(_) => (&mut verdict.notes, source.clone()),
+        None => (&mut verdict.differences, source.suspended()),
     };
-    for (key, value) in source.changes_for(copy.configs, copy.binding.keep) {
+    for (key, value) in wanted.changes_for(copy.configs, copy.binding.keep) {
         let present = copy.configs.values.get(&key);
         let present = present.map_or("not set", String::as_str);
+        let is_suspended = source.values.get(&key) != Some(&value);
+        let place = if is_suspended {
+            "in a copy"
+        } else {
+            "on the source"
+        };
         list.push(format!(
-            "{key} is {value} on the source, and {present} on the target"
+            "{key} is {value} {place}, and {present} on the target"
         ));
     }
 }
 
-/// Returns notes on the records that only one side has, and adds those that lack an explanation.
-fn explain(
+/// Counts the equal records, and explains those that only one side has.
+async fn explain(
+    context: Context<'_>,
+    pair: &Pair,
+    configs: &Described,
     outcome: &Outcome,
-    copy: &KnownCopy<'_>,
-    now_ms: i64,
-    unverified: &mut Vec<String>,
-) -> Vec<String> {
-    let not_compared = |count: u64, why: &str| {
-        (count > 0).then(|| format!("{count} records were not compared: {why}"))
-    };
-    let mut notes = Vec::from_iter(not_compared(
-        outcome.compacted,
-        "one side has compacted them",
-    ));
-    notes.extend(not_compared(
-        outcome.deleted_on_source,
-        "the source has deleted them",
-    ));
-    let retention_ms = copy.configs.retention("retention.ms");
-    let is_expired = retention_ms.is_some_and(|it| now_ms - outcome.newest_deleted_ms >= it);
-    match is_expired {
-        true => notes.extend(not_compared(
-            outcome.deleted_on_target,
-            "they are past retention.ms, and the target has deleted them",
-        )),
-        false => unverified.extend(not_compared(
-            outcome.deleted_on_target,
-            "the target has deleted them",
-        )),
+    found: &mut Verdict,
+) -> Result<(), Failure> {
+    found.equal = outcome.equal;
+    for (count, why) in [
+        (outcome.compacted, "one side has compacted them"),
+        (outcome.deleted_on_source, "the source has deleted them"),
+        (outcome.deleted_on_target, "the target has deleted them"),
+    ] {
+        let note = format!("{count} records were not compared: {why}");
+        found.notes.extend((count > 0).then_some(note));
     }
-    if outcome.is_incomplete {
-        unverified.push("it has too many keys to check that no deleted key is back".to_owned());
+    let mut is_incomplete = outcome.is_incomplete;
+    if outcome.deleted_on_target > 0 {
+        match check_log_start(context, pair, configs).await? {
+            Cleanup::Different(reason) => found.unverified.push(reason),
+            Cleanup::Unknown => is_incomplete = true,
+            Cleanup::Equal | Cleanup::Expired => {}
+        }
     }
-    notes
+    if is_incomplete {
+        let unverified = "it has too many keys to check that no deleted key is back";
+        found.unverified.push(unverified.to_owned());
+    }
+    Ok(())
 }

@@ -1,9 +1,10 @@
 """What the mirror does in special cases, with one real Kafka broker as its source.
 
-    mirror_cases.py THALWEG FOLDER JARS [--zookeeper] [CASE...]
+    mirror_cases.py THALWEG FOLDER JARS [--zookeeper | --kafka-3] [CASE...]
 
 Each case has an empty Thalweg node as its target, and topics whose names begin with its own. With
---zookeeper, JARS has Kafka 2.4, and the cases that it supports are run.
+--zookeeper, JARS has Kafka 2.4, and the cases that it supports are run. With --kafka-3, it has
+Kafka 3.7, which allows everyone where no ACL is found.
 """
 
 import argparse
@@ -11,20 +12,25 @@ import http.client
 import os
 import re
 import signal
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 from confluent_kafka import ShareConsumer
-from confluent_kafka.admin import NewPartitions, ResourceType
+from confluent_kafka.admin import AclOperation, AclPermissionType, NewPartitions, ResourceType
 from harness import TIMEOUT_S, SingleNode, free_ports
 from kafka_nodes import Kafka, KafkaWithZooKeeper
 from mirror_commands import Mirror
+from mirror_secured import acl, grant
 from mirror_sides import Side, assert_same_batches, await_copied, eventually
 
 DAY_MS = 86_400_000
 BROKER_SETTINGS = {"log.retention.hours": 30 * 24, "log.segment.delete.delay.ms": 100}
+OPEN_WITHOUT_ACLS = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true"}
 COMPACTED_SOON = {"cleanup.policy": "compact", "segment.ms": 100, "delete.retention.ms": 500,
                   "min.cleanable.dirty.ratio": 0.001}
 #: Random bytes, which no batch makes smaller.
@@ -153,17 +159,66 @@ def configs(case: Case) -> None:
     with case.mirror.running():
         case.await_copy()
         copied = case.target.configs(case.topic)
-        case.source.set_config(case.topic, "retention.bytes", 10**12)
+        case.source.set_config(case.topic, "segment.ms", 10**12)
         eventually("a change follows",
-                   lambda: case.target.configs(case.topic)["retention.bytes"] == str(10**12))
+                   lambda: case.target.configs(case.topic)["segment.ms"] == str(10**12))
 
-    assert copied["retention.ms"] == str(30 * DAY_MS) != default["retention.ms"]
+    assert copied["retention.ms"] == "-1"
     assert copied["max.message.bytes"] == "2000000"
     for key in ("flush.messages", "flush.ms"):
         assert copied[key] == default[key] != "1000", (key, copied[key])
     case.mirror.succeeds("verify", case.topic)
     case.target.set_config(case.topic, "retention.ms", DAY_MS)
     case.mirror.fails("retention.ms", "verify", case.topic)
+    case.mirror.succeeds("promote", case.topic)
+    promoted = case.target.configs(case.topic)
+    assert promoted["retention.ms"] == str(30 * DAY_MS) != default["retention.ms"]
+
+
+def old_configs(case: Case) -> None:
+    """a value that only Kafka 3 accepts, and a quota by IP address, are only warnings"""
+    case.fill(segment_bytes=1_000_000)
+    subprocess.run(case.kafka.program(
+        "kafka.admin.ConfigCommand", "--bootstrap-server", case.kafka.servers, "--alter",
+        "--ip-defaults", "--add-config", "connection_creation_rate=1000"),
+        check=True, timeout=TIMEOUT_S)
+
+    output = case.mirror.succeeds("check")
+    case.mirror.copy()
+
+    assert "segment.bytes=1000000 becomes" in output and "by IP address" in output, output
+    case.mirror.succeeds("status", "--check")
+    case.mirror.succeeds("verify")
+
+
+def hidden(case: Case) -> None:
+    """a topic that an ACL hides is named, and the manual's grant locks nobody out"""
+    case.fill()
+    case.source.create(case.other)
+    grant(case.source, acl("billing", AclOperation.ALL, ResourceType.TOPIC, case.other))
+
+    for verb, *words in (["check"], ["run", "--until-caught-up"], ["verify"], ["promote", "--all"]):
+        case.mirror.fails(f"hides {case.other}", verb, *words, "--skip", "acls")
+    grant(case.source, *(acl("ANONYMOUS", it, ResourceType.TOPIC, case.other)
+                         for it in (AclOperation.READ, AclOperation.DESCRIBE_CONFIGS)))
+
+    assert case.source.write(case.topic, [10]) == [10]
+    case.mirror.copy("--skip", "acls")
+    assert f"{case.other}: equal" in case.mirror.succeeds("verify", "--skip", "acls")
+
+
+def undescribed(case: Case) -> None:
+    """without Describe on the cluster, `check` gets a denial for the users, and no timeout"""
+    case.fill()
+    cluster = ResourceType.BROKER, "kafka-cluster"
+    grant(case.source, acl("ANONYMOUS", AclOperation.ALL, *cluster))
+    denial = acl("ANONYMOUS", AclOperation.DESCRIBE, *cluster, permission=AclPermissionType.DENY)
+    case.source.admin.create_acls([denial])[denial].result(TIMEOUT_S)
+    eventually("the denial is in force", lambda: case.mirror.attempt("check")[0] == 1)
+
+    output = case.mirror.fails("users of the source failed with CLUSTER_AUTHORIZATION", "check")
+
+    assert "topics may be hidden" in output and "to list all groups" in output, output
 
 
 def gaps(case: Case) -> None:
@@ -235,12 +290,26 @@ def oversized(case: Case) -> None:
 
 
 def old_format(case: Case) -> None:
-    """messages of magic 1 stop their topic"""
-    case.source.create(case.topic, configs={"message.format.version": "0.10.2"})
-    case.source.write(case.topic, range(10),
-                      producer=case.source.producer({"enable.idempotence": False}))
+    """messages of magic 1 stop their topic, and the manual's remedy keeps a compacted one"""
+    source, topic = case.source, case.topic
+    source.create(topic, configs={"message.format.version": "0.10.2", "cleanup.policy": "compact"})
+    source.write(topic, [7], key="a", producer=source.producer({"enable.idempotence": False}))
 
     case.assert_stops("format from before")
+
+    remedy = {"message.format.version": "2.4", "retention.ms": -1,
+              "cleanup.policy": "compact,delete"}
+    for key, value in remedy.items():
+        source.set_config(topic, key, value)
+
+    def is_deletable() -> bool:
+        source.delete_records(topic, 0)
+        return True
+    eventually("the configs are in force", is_deletable)
+    source.write(topic, [7], key="a")
+    source.delete_records(topic, 1)
+    case.mirror.copy()
+    assert case.target.values(topic) == [7]
 
 
 def rate(case: Case) -> None:
@@ -437,6 +506,7 @@ def standby(case: Case) -> None:
 CASES = [cutover, growth, configs, gaps, tombstone, recreated, oversized, rate, metrics, backup,
          back, shares, truncated, sources, standby]
 OLD_CASES = [cutover, growth, configs, gaps, recreated, old_format, back, truncated, standby]
+KAFKA_3_CASES = [old_configs, hidden, undescribed]
 
 
 def main() -> None:
@@ -444,11 +514,16 @@ def main() -> None:
     for name in ("thalweg", "folder", "jars"):
         parser.add_argument(name)
     parser.add_argument("--zookeeper", action="store_true")
+    parser.add_argument("--kafka-3", action="store_true")
     parser.add_argument("only", nargs="*", metavar="CASE")
     given = parser.parse_intermixed_args()
     kind, cases = (KafkaWithZooKeeper, OLD_CASES) if given.zookeeper else (Kafka, CASES)
+    settings: dict[str, object] = {**BROKER_SETTINGS}
+    if given.kafka_3:
+        cases = KAFKA_3_CASES
+        settings.update(OPEN_WITHOUT_ACLS)
     by_name = {it.__name__: it for it in cases}
-    with kind(given.thalweg, f"{given.folder}/kafka", 1, given.jars, BROKER_SETTINGS) as kafka:
+    with kind(given.thalweg, f"{given.folder}/kafka", 1, given.jars, settings) as kafka:
         for name in given.only or by_name:
             began, folder = time.monotonic(), f"{given.folder}/{name}"
             os.mkdir(folder)

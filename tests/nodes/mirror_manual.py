@@ -23,6 +23,7 @@ from mirror_sides import Side, assert_same_batches, await_copied, eventually
 
 PAGE = Path("src/docs/move-from-kafka.md")
 ORDERS, PAYMENTS, GROUP = "orders", "payments", "billing"
+INVOICES, SERVICE = "invoices", "invoicing"
 
 
 def commands_by_section() -> dict[str, list[str]]:
@@ -63,27 +64,39 @@ class Reader:
         return Background(line, f"{self.log}-{len(self.lines)}.log")
 
 
+def run_service(side: Side, count: int) -> None:
+    """Writes an invoice for each order. It commits first, and gives up an invoice after 5 s."""
+    orders = [offset for _, offset in side.consume(SERVICE, ORDERS, count)]
+    side.write(INVOICES, orders, producer=side.producer({"message.timeout.ms": 5_000}))
+
+
 def move_and_return(reader: Reader, old: Side, new: Side) -> None:
     old.create(ORDERS)
     old.create(PAYMENTS)
     old.write(ORDERS, range(100), producer=old.producer({"compression.type": "lz4"}))
     old.write(PAYMENTS, range(10))
     old.consume(GROUP, ORDERS, 40)
+    old.create(INVOICES)
+    run_service(old, 30)
 
-    assert "Topics: 2." in reader.run("mirror check")
+    assert "Topics: 3." in reader.run("mirror check")
     with reader.start("mirror run") as mirror:
-        await_copied(old, new, ORDERS, PAYMENTS)
+        await_copied(old, new, ORDERS, PAYMENTS, INVOICES)
         assert re.search(rf"{ORDERS} +copying +0\b", reader.run("mirror status"))
         assert f"{ORDERS}: equal (100 records" in reader.run("mirror verify")
         reader.run("mirror move-group")
         old.write(ORDERS, range(100, 110))
         assert new.consume(GROUP, ORDERS, 65) == [(0, it) for it in range(40, 105)]
+        run_service(old, 20)
+        assert f"'{SERVICE}' has moved" in reader.run("mirror move-group --all")
         early = new.producer()
         early.produce(ORDERS, b"110")
         reader.run("mirror promote")
         assert early.flush(TIMEOUT_S) == 0
         new.write(ORDERS, range(111, 120))
         assert new.values(ORDERS) == list(range(120))
+        run_service(new, 70)
+        assert new.values(INVOICES) == list(range(120))
         assert_same_batches(old, new, ORDERS)
 
         old.delete(PAYMENTS)

@@ -195,6 +195,7 @@ def move(kafka: SecuredKafka, old: Logins, nodes: SecuredCluster, new: Logins,
     assert alice.consume(GROUP, TOPIC, 1) == [(0, 40)]
     assert is_denied(new.side(nodes.servers, "bob"))
     assert target.read(TOPIC)[:100] == source.read(TOPIC)
+    mirror.fails("needs Write", "run", "--back", "--until-caught-up")
     logs = "".join(it.read_text() for it in Path(folder).glob("*.log"))
     assert password_of("exporter") not in logs and password_of("importer") not in logs
     print("records, offsets, ACLs and quotas have moved, with the permissions of the manual")

@@ -6,11 +6,13 @@ step mirror_move    rotating 300 alone  python,java 'three Kafka brokers move un
 step mirror_cases   rotating 300 shared python,java 'refusals, stopped topics, configs, standby, backup and the way back'
 step mirror_secured rotating  90 shared python,java,openssl 'a move with TLS, SASL, ACLs and quotas on both sides'
 step mirror_oldest  rotating 240 shared python,java,mvn 'Kafka 2.4 is a source'
+step mirror_kafka_3 rotating  90 shared python,java,mvn 'Kafka 3.7 is a source, with its configs and hidden topics'
 step mirror_kept    rotating  60 shared python,zstd "the last release's data directories become targets"
 step beside_mirror  long     900 last   python,java,mvn,release 'the mirror is measured beside MirrorMaker 2'
 step mirror_bench   rotating 150 alone  python,java,mvn 'that measurement works, at its small size'
 
 OLDEST_KAFKA=$CACHE/kafka-2.4.1
+KAFKA_3=$CACHE/kafka-3.7.2
 MIRROR_MAKER=$CACHE/mirror-maker-4.3.1
 
 step_mirror_manual() { try_mirror mirror_manual "$TARGET/tests/thalweg" "$TOOL_JARS"; }
@@ -28,6 +30,11 @@ step_mirror_secured() { try_mirror mirror_secured "$TARGET/tests/thalweg" "$TOOL
 step_mirror_oldest() {
     install_jars kafka-2.4 "$OLDEST_KAFKA" &&
         try_mirror mirror_cases "$TARGET/tests/thalweg" "$OLDEST_KAFKA" --zookeeper
+}
+
+step_mirror_kafka_3() {
+    install_jars kafka-3.7 "$KAFKA_3" &&
+        try_mirror mirror_cases "$TARGET/tests/thalweg" "$KAFKA_3" --kafka-3
 }
 
 step_mirror_kept() {

@@ -50,8 +50,8 @@ const MODULES: &[(&str, &str)] = &[
         "base wire access runtime framing journal log cluster replication peers groups txn shares \
          admin",
     ),
-    ("mirror", "base wire access"),
-    ("client", "base wire access tls mirror"),
+    ("client", "base wire access tls"),
+    ("mirror", "base wire access client"),
     ("load", "base wire client"),
     ("schema", "base"),
     (

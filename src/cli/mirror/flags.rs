@@ -15,7 +15,8 @@ use thalweg_client::values::duration::parse_duration;
 pub enum Mirror {
     /// List what would not work, without changing anything.
     ///
-    /// Exits with 1 if something would not be copied.
+    /// Exits with 1 if something would not be copied or promoted. Without --topics and --exclude,
+    /// it takes those of `run`.
     #[command(
         after_help = "Example:\n  thalweg mirror check --from kafka:9092 --to localhost:9092"
     )]
@@ -55,7 +56,7 @@ pub enum Mirror {
         after_help = "Example:\n  thalweg mirror verify --from kafka:9092 --to localhost:9092"
     )]
     Verify {
-        /// The topics to compare [default: all copies].
+        /// The topics to compare [default: all that `run` has selected].
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
         #[command(flatten)]
@@ -76,8 +77,11 @@ pub enum Mirror {
         --to localhost:9092"
     )]
     MoveGroup {
-        #[arg(value_name = "GROUP", required = true)]
+        #[arg(value_name = "GROUP", required_unless_present = "all")]
         groups: Vec<String>,
+        /// All groups that have offsets in the selected topics.
+        #[arg(long, conflicts_with = "groups")]
+        all: bool,
         #[command(flatten)]
         clusters: Clusters,
         /// Return the groups from the target to the source.
@@ -89,7 +93,7 @@ pub enum Mirror {
     },
     /// Make copies writable, once they have every record of the source.
     ///
-    /// It can be interrupted and run again.
+    /// --all stands for the topics that `run` has selected. It can be interrupted and run again.
     #[command(
         after_help = "Example:\n  thalweg mirror promote orders --from kafka:9092 \\\n      \
         --to localhost:9092"
@@ -103,7 +107,7 @@ pub enum Mirror {
         /// Promote without the source, and lose what has not been copied.
         #[arg(long)]
         force: bool,
-        /// What `run` has skipped, separated by commas. With acls, those may differ.
+        /// What `run` has skipped, separated by commas. Those may differ.
         #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',')]
         skip: Vec<Skip>,
     },

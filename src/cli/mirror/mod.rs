@@ -13,10 +13,9 @@ use super::{Failure, command_config, print_line};
 use flags::{Clusters, Skip, What};
 use thalweg_base::address::HostPort;
 use thalweg_base::{Span, escape};
-use thalweg_client::{Connector, MirrorDriver};
-use thalweg_mirror::{
-    self as mirror, MoveOptions, Notice, RunOptions, Selection, Side, Timing, VerifyOptions,
-};
+use thalweg_client::Connector;
+use thalweg_client::nonblocking::Driver;
+use thalweg_mirror::{self as mirror, MoveOptions, Notice, RunOptions, Selection, Side, Timing};
 
 pub use flags::Mirror;
 
@@ -53,6 +52,7 @@ pub fn run(command: &Mirror) -> Result<u8, Failure> {
             clusters,
             back,
             only_mirrored,
+            ..
         } => move_groups(groups, clusters, *back, *only_mirrored),
         Mirror::Promote {
             topics,
@@ -84,17 +84,14 @@ fn verify(
     skip: &[Skip],
     output: super::Output,
 ) -> Result<u8, Failure> {
-    let options = VerifyOptions {
-        topics: topics.to_vec(),
-        rate,
-        skips_groups: skip.contains(&Skip::Groups),
-        skips_acls: skip.contains(&Skip::Acls),
-        skips_quotas: skip.contains(&Skip::Quotas),
-        timing: clusters.timing(),
-    };
+    let mut options = clusters.options(skip);
+    options.rate = rate;
     let net = clusters.connect(BOTH)?;
     super::hint("Reading both sides; --rate sets how fast.");
-    report::verification(&net.block_on(mirror::verify(&net, &options))?, output)
+    report::verification(
+        &net.block_on(mirror::verify(&net, &options, topics))?,
+        output,
+    )
 }
 
 fn move_groups(
@@ -134,12 +131,7 @@ fn promote(
         net.block_on(mirror::promote_forced(&net, &timing, topics))
     } else {
         super::hint("The source must stay unchanged for 10 s.");
-        net.block_on(mirror::promote(
-            &net,
-            &timing,
-            topics,
-            skip.contains(&Skip::Acls),
-        ))
+        net.block_on(mirror::promote(&net, &clusters.options(skip), topics))
     };
     report::promoted(&promoted?)
 }
@@ -159,6 +151,16 @@ fn reverse(topics: &[String], clusters: &Clusters) -> Result<u8, Failure> {
 }
 
 impl Clusters {
+    fn options(&self, skip: &[Skip]) -> RunOptions {
+        RunOptions {
+            skips_groups: skip.contains(&Skip::Groups),
+            skips_acls: skip.contains(&Skip::Acls),
+            skips_quotas: skip.contains(&Skip::Quotas),
+            timing: self.timing(),
+            ..RunOptions::default()
+        }
+    }
+
     fn timing(&self) -> Timing {
         let span =
             |duration: Duration| Span(duration.as_nanos().min(u128::from(u64::MAX / 4)) as u64);
@@ -173,10 +175,9 @@ impl Clusters {
 
     /// Returns a driver that prints its notices, after the sides in `needed` have responded. A
     /// wrong address or password then fails at once, instead of being retried.
-    fn connect(&self, needed: &[Side]) -> Result<MirrorDriver, Failure> {
-        let mut driver = MirrorDriver::new().with_notices(|notice| match notice {
+    fn connect(&self, needed: &[Side]) -> Result<Driver, Failure> {
+        let mut driver = Driver::new("thalweg-mirror").with_notices(|notice| match notice {
             Notice::Info(text) | Notice::Error(text) => eprintln!("{}", escape::lines(&text)),
-            Notice::Progress(_) => {}
         });
         let source = (
             Side::Source,
@@ -215,11 +216,7 @@ impl What {
         Ok(RunOptions {
             topics: Selection::new(self.topics.as_deref(), self.exclude.as_deref())?,
             keep: self.keep,
-            skips_groups: self.skip.contains(&Skip::Groups),
-            skips_acls: self.skip.contains(&Skip::Acls),
-            skips_quotas: self.skip.contains(&Skip::Quotas),
-            timing: clusters.timing(),
-            ..RunOptions::default()
+            ..clusters.options(&self.skip)
         })
     }
 }

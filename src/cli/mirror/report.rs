@@ -42,7 +42,7 @@ pub fn check(report: &CheckReport, output: Output) -> Result<u8, Failure> {
     lines.extend(labelled("problem: ", problems).chain(labelled("warning: ", warnings)));
     lines.push(match problems.len() {
         0 => "No problem was found.".to_owned(),
-        count => format!("Problems that `thalweg mirror run` would meet: {count}."),
+        count => format!("Problems that the move would meet: {count}."),
     });
     let json = json!({
         "topics": topics, "partitions": partitions, "offsets": offsets, "groups": groups,
@@ -171,6 +171,9 @@ pub fn verification(verification: &Verification, output: Output) -> Result<u8, F
 }
 
 pub fn moved(groups: &[Moved], to: Side) -> Result<u8, Failure> {
+    if groups.is_empty() {
+        print_line("No group has offsets to move.")?;
+    }
     for Moved { group, offsets } in groups {
         let name = Quoted(group);
         if offsets.is_empty() {

@@ -41,25 +41,25 @@ pub fn run(flags: &Run) -> Result<u8, Failure> {
     if let Some(address) = &flags.metrics {
         serve_metrics(address, flags.metrics_allow_remote, latest.clone())?;
     }
-    let (printed, shared) = (Cell::new((Instant::now(), false)), latest.clone());
+    let printed = Cell::new((Instant::now(), false));
     let driver = driver
         .with_stop(move || stopper.is_requested())
         .with_notices(move |notice| match notice {
             Notice::Info(text) => log(Severity::Routine, &text),
             Notice::Error(text) => log(Severity::Error, &format!("error: {text}")),
-            Notice::Progress(snapshot) => {
-                let (at, was_caught_up) = printed.get();
-                let is_caught_up = snapshot.lag == Some(0);
-                if at.elapsed() >= interval(was_caught_up && is_caught_up) {
-                    log(Severity::Routine, &progress(&snapshot));
-                    printed.set((Instant::now(), is_caught_up));
-                }
-                *lock(&shared) = snapshot;
-            }
         });
+    let on_progress = |snapshot: Snapshot| {
+        let (at, was_caught_up) = printed.get();
+        let is_caught_up = snapshot.lag == Some(0);
+        if at.elapsed() >= interval(was_caught_up && is_caught_up) {
+            log(Severity::Routine, &progress(&snapshot));
+            printed.set((Instant::now(), is_caught_up));
+        }
+        *lock(&latest) = snapshot;
+    };
     let result = match flags.back {
-        true => driver.block_on(mirror::run_back(&driver, &options)),
-        false => driver.block_on(mirror::run(&driver, &options)),
+        true => driver.block_on(mirror::run_back(&driver, &options, &on_progress)),
+        false => driver.block_on(mirror::run(&driver, &options, &on_progress)),
     };
     let last = lock(&latest);
     if !last.topics.is_empty() {

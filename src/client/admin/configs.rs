@@ -3,20 +3,14 @@
 use std::time::Duration;
 
 use super::Admin;
-use crate::{Client, Failure, RetryPolicy, requests, shown, text};
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use crate::{Client, Failure, RetryPolicy, requests, shown};
+use thalweg_wire::messages::IncrementalAlterConfigsRequest;
 use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use thalweg_wire::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use thalweg_wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
-pub(crate) const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub const TOPIC: i8 = 2;
+pub const BROKER: i8 = 4;
 /// Kafka's ConfigSource values: topic, per-broker, cluster-wide and default.
 pub const TOPIC_SOURCE: i8 = 1;
 pub const BROKER_SOURCE: i8 = 2;
@@ -103,11 +97,7 @@ impl Admin {
         &self,
         resource: ConfigResource<'_>,
     ) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
-        let requested = DescribeConfigsResource::default()
-            .with_resource_type(resource.kind())
-            .with_resource_name(text(&resource.name()))
-            .with_configuration_keys(None);
-        let request = DescribeConfigsRequest::default().with_resources(vec![requested]);
+        let request = requests::describe_configs(resource.kind(), [&*resource.name()], None);
         let (_, reply) = self.connect_for(resource)?.call(&request)?;
         let mut configs = Vec::new();
         let label = resource.label();
@@ -139,18 +129,8 @@ impl Admin {
         changes: Changes<'_>,
         validate_only: bool,
     ) -> Result<(), Failure> {
-        let change = |key: &str, operation, value| {
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_config_operation(operation)
-                .with_value(value)
-        };
-        let set = (changes.set.iter()).map(|(key, value)| change(key, SET, Some(text(value))));
-        let unset = changes.unset.iter().map(|key| change(key, DELETE, None));
-        let changed = AlterConfigsResource::default()
-            .with_resource_type(resource.kind())
-            .with_resource_name(text(&resource.name()))
-            .with_configs(set.chain(unset).collect());
+        let set = changes.set.iter().map(|(key, value)| (key, value));
+        let changed = requests::alteration(resource.kind(), &resource.name(), set, changes.unset);
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(vec![changed])
             .with_validate_only(validate_only);

@@ -11,7 +11,7 @@ mod topics;
 pub mod groups;
 pub mod transactions;
 
-mod acls;
+pub mod acls;
 pub mod users;
 
 pub mod assignments;

@@ -159,7 +159,7 @@ fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -
     offsets
 }
 
-pub(super) fn log_dirs_request(partitions: &[Partition]) -> DescribeLogDirsRequest {
+pub(crate) fn log_dirs_request(partitions: &[Partition]) -> DescribeLogDirsRequest {
     let topics = by_topic(partitions).map(|(name, indexes)| {
         DescribableLogDirTopic::default()
             .with_topic(name)

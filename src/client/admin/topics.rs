@@ -8,12 +8,9 @@ use uuid::Uuid;
 use super::{ADMIN_TIMEOUT_MS, Admin};
 use crate::offsets::OffsetLookup;
 use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown, text};
-use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{
-    CreatePartitionsRequest, DeleteRecordsRequest, MetadataResponse, TopicName,
-};
+use thalweg_wire::messages::{DeleteRecordsRequest, MetadataResponse, TopicName};
 
 /// The last DeleteTopics version with `topic_names`; later versions use `topics`.
 const DELETE_BY_NAME: i16 = 5;
@@ -44,13 +41,7 @@ impl Admin {
 
     /// Raises the number of partitions to `count`.
     pub fn create_partitions(&self, name: &str, count: i32) -> Result<(), Failure> {
-        let grown = CreatePartitionsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_count(count)
-            .with_assignments(None);
-        let request = CreatePartitionsRequest::default()
-            .with_topics(vec![grown])
-            .with_timeout_ms(ADMIN_TIMEOUT_MS);
+        let request = requests::create_partitions(&[(name, count)]);
         let reply = self.call_controller(&request, NEWEST, |reply| {
             reply.results.first().map(|result| result.error_code)
         })?;

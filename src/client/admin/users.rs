@@ -3,19 +3,17 @@
 use bytes::Bytes;
 
 use super::Admin;
-use crate::{Client, Failure, shown, text};
+use crate::{Client, Failure, requests, shown, text};
 use thalweg_access::Secret;
 use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, Mechanism, ScramMechanism};
 use thalweg_tls::random_bytes;
 use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::AlterUserScramCredentialsRequest;
 use thalweg_wire::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use thalweg_wire::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
-};
-use thalweg_wire::messages::{
-    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
 
 /// The longest password, so that a wrong file or an endless input is not read to its end.
@@ -24,8 +22,7 @@ pub const PASSWORD_BYTES_MAX: usize = 1_024;
 impl Admin {
     /// Returns all users by name, each with its credentials by mechanism.
     pub fn describe_users(&self) -> Result<Vec<DescribeUserScramCredentialsResult>, Failure> {
-        let request = DescribeUserScramCredentialsRequest::default().with_users(None);
-        let (_, mut reply) = self.connect()?.call(&request)?;
+        let (_, mut reply) = self.connect()?.call(&requests::describe_users())?;
         let message = reply.error_message.as_deref();
         self.check(reply.error_code, message, "the users")?;
         (reply.results).sort_by(|left, right| left.user.cmp(&right.user));

@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 use crate::api::ApiError;
 use thalweg_access::Secret;
 use thalweg_access::acl::{
-    Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
+    Acl, Operation, PatternType, Permission, ResourceType,
 };
 use thalweg_access::sasl::ITERATIONS;
+use thalweg_client::admin::acls::filter_of;
 use thalweg_wire::ErrorCode;
 
 use super::api_error;
@@ -77,15 +78,7 @@ pub(super) fn add_acl(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
 /// Removes exactly one ACL: no field is a wildcard of the filter.
 pub(super) fn remove_acl(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     let acl = parse_acl(body)?;
-    let filter = AclFilter {
-        resource: Some(acl.resource),
-        pattern: PatternFilter::Only(acl.pattern),
-        name: Some(acl.name),
-        principal: Some(acl.principal),
-        host: Some(acl.host),
-        operation: Some(acl.operation),
-        permission: Some(acl.permission),
-    };
+    let filter = filter_of(&acl);
     let removed = admin.delete_acls(&[filter]).map_err(api_error)?;
     let absent = || ApiError::not_found("there is no such ACL");
     removed.first().map(row).ok_or_else(absent)

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Grant, Kind, Resources, created_for, describe, no_authorizer, plan, remove_fences};
+use super::{Grant, Kind, Resources, created_for, describe, no_authorizer, plan, remove_uncopied};
 use crate::Verdict;
-use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::copies::{Clusters, Situation};
 use crate::tasks::some_of;
 use thalweg_access::acl::ResourceType;
 use thalweg_base::failure::Failure;
@@ -14,21 +14,21 @@ use thalweg_base::failure::Failure;
 pub async fn check_access_copied(
     clusters: &mut Clusters<'_>,
     situation: &Situation,
-    copies: &[&KnownCopy<'_>],
+    copies: &[Arc<str>],
 ) -> Result<(), Failure> {
     let (state, cluster_id) = (&situation.state, &situation.source.topology.cluster_id);
     let Some(mut source) = describe(&mut clusters.source, Kind::Acls).await? else {
         return Ok(());
     };
     let created = created_for(state, cluster_id, Kind::Acls);
-    remove_fences(&mut source, &created);
+    remove_uncopied(&mut source, &created);
     let are_last = situation.unpromoted_count() <= copies.len();
     let resources = Resources::of(state, &situation.target.topology);
     let is_due = |grant: &&Grant| {
         let is_followed = || !(created.contains(grant) && resources.has_moved(grant));
         copies
             .iter()
-            .any(|it| grant.covers(ResourceType::Topic, &it.name))
+            .any(|it| grant.covers(ResourceType::Topic, it))
             || are_last && grant.is_shared() && is_followed()
     };
     let Some(target) = describe(&mut clusters.target, Kind::Acls).await? else {
@@ -73,7 +73,7 @@ pub async fn compare_access(
         &situation.source.topology.cluster_id,
         kind,
     );
-    verdict.notes.extend(remove_fences(&mut source, &created));
+    verdict.notes.extend(remove_uncopied(&mut source, &created));
     let is_named = |name: &str| topics.iter().any(|it| &**it == name);
     let omitted = source
         .extract_if(.., |it, _| !it.is_copied(is_named))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::RunOptions;
-use crate::client::{Client, Topology};
+use crate::routing::{Client, Topology};
 use crate::state::{Change, Key, State};
 use crate::tasks::millis;
 use crate::topics::Round;
@@ -51,6 +51,15 @@ struct Plan {
     conflicts: Vec<Grant>,
 }
 
+impl Kind {
+    /// Returns the kinds that `--skip` does not name.
+    pub fn selected(options: &RunOptions) -> impl Iterator<Item = Self> {
+        let acls = (!options.skips_acls).then_some(Self::Acls);
+        let quotas = (!options.skips_quotas).then_some(Self::Quotas);
+        acls.into_iter().chain(quotas)
+    }
+}
+
 impl Grant {
     fn kind(&self) -> Kind {
         match self {
@@ -59,7 +68,7 @@ impl Grant {
         }
     }
 
-    fn acl(&self) -> Option<&Acl> {
+    pub fn acl(&self) -> Option<&Acl> {
         match self {
             Self::Acl(acl) => Some(acl),
             Self::Quota { .. } => None,
@@ -130,11 +139,7 @@ pub async fn follow(
     options: &RunOptions,
     round: &mut Round,
 ) {
-    let kinds = [
-        (Kind::Acls, options.skips_acls),
-        (Kind::Quotas, options.skips_quotas),
-    ];
-    for (kind, _) in kinds.into_iter().filter(|(_, is_skipped)| !is_skipped) {
+    for kind in Kind::selected(options) {
         let clients = [&mut *source, &mut *target];
         let result = follow_kind(kind, clients, topologies, state, options, round).await;
         round.errors.extend(result.err());
@@ -154,7 +159,7 @@ async fn follow_kind(
     };
     let cluster = &source_view.cluster_id;
     let created = created_for(state, cluster, kind);
-    round.remarks.extend(remove_fences(&mut all, &created));
+    round.remarks.extend(remove_uncopied(&mut all, &created));
     let mut wanted = all.clone();
     wanted.retain(|it, _| it.is_copied(|topic| options.topics.contains(topic)));
     let Some(present) = describe(target, kind).await? else {
@@ -243,7 +248,8 @@ impl<'a> Resources<'a> {
 /// returns a remark for each. On the target, the denial would lock the producers out. The
 /// permission that keeps such a topic readable would open it to everyone. But if that was copied
 /// before the denial, and so is in `created`, clients may depend on it.
-pub fn remove_fences(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<String> {
+/// Also removes the quotas by IP address, which Thalweg lacks.
+pub fn remove_uncopied(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<String> {
     let fenced = |it: &Grant| {
         it.topic_for_everyone(Permission::Deny, Operation::Write)
             .cloned()
@@ -256,7 +262,14 @@ pub fn remove_fences(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<Stri
     });
     let remark =
         |(it, _)| format!("{it} is not copied, because it serves to stop the source's producers");
-    removed.map(remark).collect()
+    let mut remarks = Vec::from_iter(removed.map(remark));
+    let by_address = grants.extract_if(.., |grant, _| match grant {
+        Grant::Quota { entity, .. } => entity.iter().any(|it| it.0 == "ip"),
+        Grant::Acl(_) => false,
+    });
+    let remark = |(it, _)| format!("{it} is not copied: Thalweg has no quotas by IP address");
+    remarks.extend(by_address.map(remark));
+    remarks
 }
 
 pub fn no_authorizer() -> String {
@@ -307,7 +320,7 @@ mod tests {
         let fence = for_everyone("fenced", Permission::Deny, Operation::Write);
         let mut grants = Grants::from([open("public"), open("fenced"), fence]);
 
-        let remarks = remove_fences(&mut grants, &BTreeSet::new());
+        let remarks = remove_uncopied(&mut grants, &BTreeSet::new());
 
         assert_eq!((grants, remarks.len()), (Grants::from([open("public")]), 2));
     }

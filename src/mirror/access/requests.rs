@@ -1,21 +1,15 @@
 //! The requests that read and change ACLs and client quotas.
 
 use super::{Grant, Grants, Kind};
-use crate::client::Client;
-use crate::tasks::{check_code, is_unsupported, text};
-use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::routing::Client;
+use crate::tasks::{check_code, is_unsupported};
 use thalweg_base::failure::Failure;
+use thalweg_client::admin::acls;
+use thalweg_client::text;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use thalweg_wire::messages::create_acls_request::AclCreation;
-use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
-use thalweg_wire::messages::{
-    AlterClientQuotasRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
-    DescribeClientQuotasRequest,
-};
+use thalweg_wire::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
-/// The code that matches every value in a filter of ACLs.
-const ANY: i8 = 1;
 /// The most ACLs in one request.
 const ACLS_PER_REQUEST: usize = 1_000;
 
@@ -35,15 +29,8 @@ pub async fn describe(client: &mut Client<'_>, kind: Kind) -> Result<Option<Gran
 }
 
 async fn describe_acls(client: &mut Client<'_>) -> Result<Option<Grants>, Failure> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY)
-        .with_permission_type(ANY);
-    let (side, response) = (client.side, client.call(1..=3, request).await?);
+    let side = client.side;
+    let response = client.call(1..=3, acls::description(None)).await?;
     if response.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(None);
     }
@@ -53,27 +40,8 @@ async fn describe_acls(client: &mut Client<'_>) -> Result<Option<Grants>, Failur
         message,
         format_args!("listing the ACLs of {side}"),
     )?;
-    let mut grants = Grants::new();
-    for (on, it) in response
-        .resources
-        .iter()
-        .flat_map(|on| on.acls.iter().map(move |it| (on, it)))
-    {
-        let acl = || {
-            Some(Acl {
-                resource: ResourceType::of_code(on.resource_type)?,
-                pattern: PatternType::of_code(on.pattern_type)?,
-                name: on.resource_name.as_str().into(),
-                principal: it.principal.as_str().into(),
-                host: it.host.as_str().into(),
-                operation: Operation::of_code(it.operation)?,
-                permission: Permission::of_code(it.permission_type)?,
-            })
-        };
-        let unknown = || Failure::failed(format!("{side} has an ACL of a kind that is not known"));
-        grants.insert(Grant::Acl(acl().ok_or_else(unknown)?), 0.0);
-    }
-    Ok(Some(grants))
+    let acls = acls::described(&response)?.into_iter();
+    Ok(Some(acls.map(|it| (Grant::Acl(it), 0.0)).collect()))
 }
 
 async fn describe_quotas(client: &mut Client<'_>) -> Result<Grants, Failure> {
@@ -107,25 +75,9 @@ pub async fn set(
     validate_only: bool,
 ) -> Result<Vec<Failure>, Failure> {
     let mut errors = Vec::new();
-    let acls = Vec::from_iter(
-        grants
-            .keys()
-            .filter_map(Grant::acl)
-            .filter(|_| !validate_only),
-    );
-    for acls in acls.chunks(ACLS_PER_REQUEST) {
-        let creations = acls.iter().map(|acl| {
-            AclCreation::default()
-                .with_resource_type(acl.resource.code())
-                .with_resource_name(text(&acl.name))
-                .with_resource_pattern_type(acl.pattern.code())
-                .with_principal(text(&acl.principal))
-                .with_host(text(&acl.host))
-                .with_operation(acl.operation.code())
-                .with_permission_type(acl.permission.code())
-        });
-        let request = CreateAclsRequest::default().with_creations(creations.collect());
-        let response = client.call(1..=3, request).await?;
+    let acls = Vec::from_iter(grants.keys().filter_map(Grant::acl).cloned());
+    for acls in acls.chunks(ACLS_PER_REQUEST).filter(|_| !validate_only) {
+        let response = client.call(1..=3, acls::creation(acls)).await?;
         for (acl, it) in acls.iter().zip(&response.results) {
             let what = format_args!("creating the ACL {acl}");
             errors.extend(check_code(it.error_code, it.error_message.as_deref(), what).err());
@@ -142,18 +94,8 @@ pub async fn set(
 
 pub async fn remove(client: &mut Client<'_>, grants: &[Grant]) -> Result<(), Failure> {
     for acls in Vec::from_iter(grants.iter().filter_map(Grant::acl)).chunks(ACLS_PER_REQUEST) {
-        let filters = acls.iter().map(|acl| {
-            DeleteAclsFilter::default()
-                .with_resource_type_filter(acl.resource.code())
-                .with_resource_name_filter(Some(text(&acl.name)))
-                .with_pattern_type_filter(acl.pattern.code())
-                .with_principal_filter(Some(text(&acl.principal)))
-                .with_host_filter(Some(text(&acl.host)))
-                .with_operation(acl.operation.code())
-                .with_permission_type(acl.permission.code())
-        });
-        let request = DeleteAclsRequest::default().with_filters(filters.collect());
-        let response = client.call(1..=3, request).await?;
+        let filters = Vec::from_iter(acls.iter().copied().map(acls::filter_of));
+        let response = client.call(1..=3, acls::deletion(&filters)).await?;
         for (acl, it) in acls.iter().zip(&response.filter_results) {
             let code = it
                 .matching_acls

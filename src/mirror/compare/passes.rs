@@ -2,15 +2,12 @@
 
 use super::{Comparison, Difference, Outcome, Pair, Readers, SIDES};
 use crate::batches::Reader;
-use crate::client::Route;
-use crate::keys::KeyShare;
 use crate::network::Side;
 use crate::partitions::{Bound, offset_of};
+use crate::routing::Route;
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
-
-/// The most passes over a partition with many keys, which covers about 30 million of them.
-const PASSES_MAX: u32 = 32;
+use thalweg_client::compare::KeyShare;
 
 /// What to compare in a whole partition.
 #[derive(Clone, Copy, Debug)]
@@ -35,18 +32,10 @@ pub async fn compare_all(
     let mut share = KeyShare::ALL;
     loop {
         let outcome = compare_keys(context, pair, scope, share).await?;
-        share = match outcome.is_incomplete {
-            _ if outcome.difference.is_some() => return Ok(outcome),
-            true if share.count < PASSES_MAX => KeyShare {
-                index: 0,
-                count: share.count * 2,
-            },
-            false if share.index + 1 < share.count => KeyShare {
-                index: share.index + 1,
-                ..share
-            },
+        match share.next(outcome.is_incomplete) {
+            Some(next) if outcome.difference.is_none() => share = next,
             _ => return Ok(outcome),
-        };
+        }
     }
 }
 
@@ -76,7 +65,7 @@ async fn compare_keys(
             deleted.retain(|it| still.binary_search(it).is_ok());
         }
     }
-    comparison.outcome.is_incomplete |= comparison.has_overflowed();
+    comparison.outcome.is_incomplete |= comparison.logs.has_overflowed();
     if comparison.outcome.difference.is_some() || comparison.outcome.is_incomplete {
         return Ok(comparison.outcome);
     }
@@ -90,11 +79,13 @@ async fn compare_keys(
         };
         let offsets = &offsets[offsets.partition_point(|it| *it < start)..];
         if let Some(offset) = first_present(context, routes[side], offsets).await? {
-            comparison.differ(Difference::OnlyOn(SIDES[side], offset));
+            comparison
+                .outcome
+                .differ(Difference::OnlyOn(SIDES[side], offset));
         }
     }
     if let Some(offset) = first_present(context, &pair.target, &deleted).await? {
-        comparison.differ(Difference::Deleted(offset));
+        comparison.outcome.differ(Difference::Deleted(offset));
     }
     Ok(comparison.outcome)
 }

@@ -4,9 +4,9 @@
 use super::{Copier, PartitionKey, Phase};
 use crate::checkpoint::Checkpoint;
 use crate::chunk;
-use crate::client::Route;
 use crate::compare::{Outcome, Pair, Scope};
 use crate::gap_marker::marker_missed;
+use crate::routing::Route;
 use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
 

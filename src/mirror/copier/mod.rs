@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::checkpoint::Checkpoint;
-use crate::client::{Route, Topology};
 use crate::compare::Pair;
 use crate::network::Channel;
 use crate::partitions::Results;
+use crate::routing::{Route, Topology};
 use crate::state::Progress;
 use crate::topics::{Copy, Round, is_replaced};
 use crate::validate::{Subject, Survey, Validated};

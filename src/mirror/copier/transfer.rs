@@ -5,12 +5,13 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 
 use super::{Appender, Copier, Partition, PartitionKey, Phase};
+use crate::Timing;
 use crate::batches::time_for;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{self, Chunk, Input};
-use crate::client::Route;
 use crate::configs::REQUEST_LIMIT;
 use crate::partitions::{Appended, FetchLimits, Fetched, Results, for_each};
+use crate::routing::Route;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::mirror::MirrorAppend;
@@ -78,6 +79,15 @@ pub struct FetchPlan {
 pub struct AppendPlan {
     pub keys: Vec<PartitionKey>,
     pub items: Vec<(Route, (MirrorAppend, Bytes))>,
+}
+
+/// Returns how long a fetch may wait if `behind` of its partitions are known to have records.
+fn fetch_wait(timing: &Timing, behind: usize, is_any_busy: bool) -> Span {
+    if behind > 0 {
+        return timing.stored_wait();
+    }
+    // A fetch that waits for idle partitions must not keep a busy one waiting for long.
+    Span(timing.fetch_wait.0 / if is_any_busy { 25 } else { 1 })
 }
 
 impl Fetcher {
@@ -227,11 +237,11 @@ impl Copier {
                 partition.fetch_offset,
             ))
         });
+        let wait = fetch_wait(&self.timing, behind, is_any_busy);
         let limits = FetchLimits {
             bytes,
             partition_bytes: (bytes / behind.max(2)).max(PARTITION_BYTES_MIN).min(bytes),
-            // A fetch that waits for idle partitions must not keep a busy one waiting for long.
-            wait: Span(self.timing.fetch_wait.0 / if is_any_busy { 25 } else { 1 }),
+            wait,
         };
         (fetcher.reserved, fetcher.sent_at) = (fetcher.expected(bytes), Some(now));
         Some(FetchPlan {

@@ -10,9 +10,9 @@ use crate::batches::Batch;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{Input, aborts, cut};
 use crate::compare::{Comparison, Step};
-use crate::keys::KeyShare;
 use crate::test_batches::{batch, compacted, joined, marker};
 use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_client::compare::KeyShare;
 use thalweg_wire::batch::{Marker, Record};
 
 const PRODUCERS: i64 = 3;

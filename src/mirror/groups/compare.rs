@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::requests::{Listing, Offsets, fetch_offsets};
+use super::{Listing, Offsets, fetch_offsets};
 use crate::Verdict;
-use crate::client::{Client, Topology};
 use crate::copies::Situation;
 use crate::network::Side;
+use crate::routing::{Client, Topology};
 use crate::state::{Parts, State};
-use crate::tasks::Context;
+use crate::tasks::{Context, fail_with_all};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Span};
 
@@ -17,7 +17,7 @@ use thalweg_base::{Quoted, Span};
 const ROUNDS_AWAITED: u64 = 3;
 
 /// The offsets of groups, by their names and whether they are share groups.
-type ByGroup = BTreeMap<(String, bool), Offsets>;
+pub type ByGroup = BTreeMap<(String, bool), Offsets>;
 
 /// Returns the offsets of all groups of a cluster.
 pub async fn offsets_by_group(
@@ -25,15 +25,21 @@ pub async fn offsets_by_group(
     topology: &Topology,
 ) -> Result<ByGroup, Failure> {
     let (listing, mut all) = (Listing::read(context, topology).await, ByGroup::new());
+    let mut failures = Vec::new();
     for groups in listing.by_request() {
         for (group, offsets) in groups
             .iter()
             .zip(fetch_offsets(context, &groups, false).await)
         {
-            all.insert((group.name.clone(), group.is_share_group), offsets?);
+            let identity = (group.name.clone(), group.is_share_group);
+            match offsets {
+                Ok(offsets) => drop(all.insert(identity, offsets)),
+                Err(failure) => failures.push(failure),
+            }
         }
     }
-    listing.failure.map_or(Ok(all), Err)
+    failures.dedup();
+    fail_with_all(failures.iter().chain(&listing.failure)).map(|()| all)
 }
 
 /// Compares the offsets in `topics`, which are sorted. A running group counts as equal once the

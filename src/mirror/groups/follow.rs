@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::requests::{
+use super::share_configs::copy_share_configs;
+use super::{
     Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups,
 };
-use super::share_configs::copy_share_configs;
-use crate::client::Client;
 use crate::network::{Peer, Side, time_left};
 use crate::partitions::Results;
+use crate::routing::{Client, Topology};
 use crate::state::{Change, CopiedGroup, Key, Parts, State};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
@@ -43,6 +43,8 @@ pub struct GroupSync<'a> {
     copies: BTreeSet<Uuid>,
     /// The target's coordinators, until a request to one fails.
     coordinators: BTreeMap<String, Peer>,
+    /// Since when a partition has been below a leader epoch that a group has committed in it.
+    unreached: BTreeMap<(Arc<str>, i32, i32), Ticks>,
     rounds: u64,
 }
 
@@ -109,6 +111,7 @@ impl<'a> GroupSync<'a> {
             copied: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             copies: BTreeSet::new(),
+            unreached: BTreeMap::new(),
             rounds: 0,
         }
     }
@@ -116,7 +119,10 @@ impl<'a> GroupSync<'a> {
     /// Copies the offsets of all groups once, and returns what has failed.
     pub async fn round(&mut self, limits: &Limits) -> Result<Vec<Failure>, Failure> {
         let context = self.source.context;
-        let listing = Listing::read(&context, &self.source.topology().await?).await;
+        let read_at = context.now();
+        let topology = self.source.topology().await?;
+        self.unreached.retain(|key, _| is_unreached(&topology, key));
+        let listing = Listing::read(&context, &topology).await;
         self.update_state().await?;
         self.rounds += 1;
         self.copied
@@ -133,7 +139,9 @@ impl<'a> GroupSync<'a> {
         for groups in listing.by_request() {
             let mut rest = &groups[..];
             while !rest.is_empty() {
-                let results = self.follow_some(rest, limits, &mut listed).await;
+                let results = self
+                    .follow_some(rest, limits, &topology, read_at, &mut listed)
+                    .await;
                 rest = &rest[results.len()..];
                 failures.extend(results.into_iter().filter_map(Result::err));
             }
@@ -154,6 +162,8 @@ impl<'a> GroupSync<'a> {
         &mut self,
         groups: &[&Group],
         limits: &Limits,
+        topology: &Topology,
+        read_at: Ticks,
         listed: &mut Listed,
     ) -> Results<()> {
         let (context, mut results) = (self.source.context, Vec::new());
@@ -166,9 +176,11 @@ impl<'a> GroupSync<'a> {
         {
             let result = match offsets {
                 Ok(_) if !results.is_empty() && context.now() > last_start => break,
-                Ok(offsets) => {
-                    self.follow(group, (offsets, limits), listed, deadline)
-                        .await
+                Ok(mut offsets) => {
+                    let copied = offsets.iter_mut().filter(|it| limits.contains_key(&it.0.0));
+                    let cleared = self.clear_foreign_epochs(group, copied, topology, read_at);
+                    let followed = self.follow(group, (offsets, limits), listed, deadline);
+                    followed.await.and(cleared)
                 }
                 Err(failure) => Err(failure),
             };
@@ -178,6 +190,36 @@ impl<'a> GroupSync<'a> {
             results.push(result);
         }
         results
+    }
+
+    /// Removes the leader epochs that their partitions have not reached for `Timing::quiet`, and
+    /// fails until then. Those are from another cluster, and no sign of a new leader.
+    fn clear_foreign_epochs<'o>(
+        &mut self,
+        group: &Group,
+        offsets: impl Iterator<Item = (&'o (Arc<str>, i32), &'o mut Committed)>,
+        topology: &Topology,
+        read_at: Ticks,
+    ) -> Result<(), Failure> {
+        let context = self.source.context;
+        let mut result = Ok(());
+        for ((topic, index), committed) in offsets {
+            let key = (topic.clone(), *index, committed.leader_epoch);
+            if !is_unreached(topology, &key) {
+                continue;
+            }
+            if *self.unreached.entry(key).or_insert(context.now()) + context.timing.quiet < read_at
+            {
+                committed.leader_epoch = -1;
+            } else {
+                result = Err(Failure::try_again(format!(
+                    "the group {} has a newer leader epoch than {topic}:{index}; its offset is \
+                     copied if that lasts",
+                    Quoted(&group.name)
+                )));
+            }
+        }
+        result
     }
 
     async fn follow(
@@ -357,6 +399,11 @@ impl<'a> GroupSync<'a> {
             .unwrap_or_else(|| source.unused_at(peer));
         group.check_kind(source).map(|()| group)
     }
+}
+
+fn is_unreached(source: &Topology, (topic, index, epoch): &(Arc<str>, i32, i32)) -> bool {
+    let route = source.route(topic, *index);
+    route.is_ok_and(|it| it.leader_epoch < *epoch)
 }
 
 fn is_listed(listed: &Listed, group: &Group) -> bool {

@@ -1,11 +1,12 @@
 //! Copies the configs that decide which records a share group gets (KIP-932). For a consumer group
 //! these are settings of its clients, which move with them.
 
-use super::requests::Group;
-use crate::configs::{Configs, alteration, describe_keys};
+use super::Group;
+use crate::configs::{Configs, describe_keys};
 use crate::tasks::{Context, check_code};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
+use thalweg_client::requests::alteration;
 use thalweg_wire::messages::IncrementalAlterConfigsRequest;
 
 const GROUP_RESOURCE: i8 = 32;
@@ -27,7 +28,7 @@ pub async fn copy_share_configs(
     if changed.is_empty() {
         return Ok(());
     }
-    let resource = alteration(GROUP_RESOURCE, &to.name, &changed);
+    let resource = alteration(GROUP_RESOURCE, &to.name, &changed, &[]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let results = context
         .call(&to.coordinator, 0..=1, request)

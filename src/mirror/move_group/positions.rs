@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::MoveOptions;
-use crate::compare::{Comparison, Pair, Readers};
+use crate::compare::{Pair, compare_range};
 use crate::copies::{KnownCopy, Situation, stopped};
 use crate::groups::Offsets;
+use crate::network::Side;
 use crate::partitions::{Bound, offset_of};
+use crate::readiness::beyond_end;
+use crate::retention::excesses;
 use crate::tasks::{Context, some_of};
 use crate::validate::{Validated, validate};
 use thalweg_base::failure::Failure;
@@ -39,6 +42,20 @@ pub async fn check(
         let partitions = offsets.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
         let positions = Vec::from_iter(partitions.map(|((_, index), it)| (*index, it.offset)));
         check_topic(context, situation, &copy, &positions, options.back).await?;
+        if options.back {
+            continue;
+        }
+        let routes = situation.target.topology.routes(topic)?;
+        for excess in excesses(context, &routes, copy.configs).await? {
+            if let Some(committed) = offsets.get(&(topic.clone(), excess.route.index))
+                && excess.is_unread(context, committed.offset).await?
+            {
+                return Err(Failure::failed(format!(
+                    "it has not read records of {topic} that the target's retention is about to \
+                     delete: {excess}; let it read them first, or raise that retention"
+                )));
+            }
+        }
     }
     Ok(offsets)
 }
@@ -73,6 +90,9 @@ async fn check_topic(
                 log_starts(context, pair).await?
             }
             Some(Validated::Diverged(reason)) => return Err(stopped(&copy.name, &reason)),
+            Some(Validated::Valid(_, survey)) if survey.source.end < offset => {
+                return Err(beyond_end(&place, offset, survey.source.end));
+            }
             Some(Validated::Valid(checkpoint, _)) if checkpoint.offset < offset => {
                 let end = checkpoint.offset;
                 let message =
@@ -87,11 +107,7 @@ async fn check_topic(
         };
         let [from, to] = if back { [starts[1], starts[0]] } else { starts };
         if to > offset.max(from) {
-            let side = if back {
-                pair.source.peer.side
-            } else {
-                pair.target.peer.side
-            };
+            let side = if back { Side::Source } else { Side::Target };
             return Err(Failure::failed(format!(
                 "it would skip offsets {} to {} of {place}, which {side} has deleted; let it \
                  read them first",
@@ -116,11 +132,8 @@ async fn is_equal_before(context: Context<'_>, pair: &Pair, offset: i64) -> Resu
     if offset > offset_of(&context, &pair.source, Bound::HighWatermark).await? {
         return Ok(false);
     }
-    let mut comparison = Comparison::for_truncation();
-    comparison
-        .read(&mut Readers::new(context, pair, offset - 1..offset, None))
-        .await?;
-    Ok(comparison.outcome.difference.is_none() && comparison.outcome.equal > 0)
+    let outcome = compare_range(context, pair, offset - 1..offset).await?;
+    Ok(outcome.difference.is_none() && outcome.equal > 0)
 }
 
 /// Checks that an offset of a promoted topic means the same on both sides.

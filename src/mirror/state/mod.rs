@@ -14,6 +14,8 @@ use uuid::Uuid;
 
 use crate::access::Grant;
 use crate::checkpoint::Checkpoint;
+use crate::configs::Configs;
+use crate::selection::RunFlags;
 use thalweg_base::Ticks;
 
 pub use storage::{create, state_topic, write};
@@ -54,6 +56,9 @@ pub struct Binding {
     /// Whether `cleanup.policy` of either side has included `compact` at any time.
     #[serde(default)]
     pub was_compacted: bool,
+    /// The source's retention when it was last seen, for a promotion without the source.
+    #[serde(default)]
+    pub retention: Configs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +68,9 @@ pub struct Promotion {
     pub is_forced: bool,
     /// Whether the topic has been made writable. It may be `read-only` again, as a source.
     pub is_complete: bool,
+    /// The retention that the topic gets when it becomes writable.
+    #[serde(default)]
+    pub retention: Configs,
 }
 
 /// What a topic is doing.
@@ -99,10 +107,12 @@ pub struct Progress {
     pub time_ms: i64,
 }
 
-/// What keeps `run` from copying groups, configs, ACLs or quotas.
+/// What keeps `run` from copying groups, configs, ACLs or quotas, and what it is to copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunErrors {
     pub messages: Vec<String>,
+    #[serde(default)]
+    pub flags: Option<RunFlags>,
     pub time_ms: i64,
 }
 

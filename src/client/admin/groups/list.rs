@@ -5,12 +5,11 @@ use std::time::Instant;
 
 use crate::admin::partition_stats::{Figures, LeaderClients, try_call};
 use crate::admin::{Admin, Partition};
-use crate::{Client, Failure, NEWEST, metadata_request};
+use crate::{Client, Failure, NEWEST, metadata_request, requests};
 use thalweg_wire::messages::list_groups_response::ListedGroup;
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use thalweg_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use thalweg_wire::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
-use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupOffsets, GroupToDescribe};
+use thalweg_wire::shares::GroupOffsets;
 
 /// The first OffsetFetch version with several groups (KIP-709).
 const BATCHED_SINCE: i16 = 8;
@@ -58,12 +57,7 @@ fn fetch_commits(client: &mut Client, groups: &[&ListedGroup]) -> Commits {
     if client.version_for::<OffsetFetchRequest>().unwrap_or(0) < BATCHED_SINCE {
         return Commits::new();
     }
-    let groups = groups.iter().map(|group| {
-        OffsetFetchRequestGroup::default()
-            .with_group_id(group.group_id.clone())
-            .with_topics(None)
-    });
-    let request = OffsetFetchRequest::default().with_groups(groups.collect());
+    let request = requests::group_offsets(groups.iter().map(|it| it.group_id.clone()));
     let response = try_call(client, &request, FETCH_BY_NAME).unwrap_or_default();
     let groups = response.groups.iter();
     (groups.filter_map(|it| Some((it.group_id.clone(), commits_of(it)?)))).collect()
@@ -106,14 +100,7 @@ fn lag_of(commits: &[(Partition, i64)], ends: &Figures) -> Option<i64> {
 
 /// Fetches the lag of share groups, which only their coordinator can compute (KIP-1226).
 fn fetch_share_lags(client: &mut Client, groups: &[&ListedGroup]) -> Lags {
-    let groups = groups.iter().map(|group| GroupToDescribe {
-        group_id: group.group_id.0.clone(),
-        ..Default::default()
-    });
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: groups.collect(),
-        ..Default::default()
-    };
+    let request = requests::share_offsets(groups.iter().map(|it| it.group_id.clone()));
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
     let groups = response.groups.iter().filter(|it| it.error_code == 0);
     (groups.filter_map(|it| Some((GroupId(it.group_id.clone()), share_lag_of(it)?)))).collect()

@@ -1,13 +1,10 @@
 //! Describes a share group's members and offsets, and alters its start offsets.
 
-use super::{GroupDescription, Member, Offsets, Position, Positions, find, flatten, topics_of};
-use crate::{Coordinator, Failure, NEWEST, text};
-use thalweg_wire::messages::alter_share_group_offsets_request::{
-    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
-};
+use super::{GroupDescription, Member, Offsets, Position, Positions, find, flatten};
+use crate::{Coordinator, Failure, NEWEST, requests};
+use thalweg_wire::messages::ShareGroupDescribeRequest;
 use thalweg_wire::messages::share_group_describe_response as response;
-use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, TopicName};
-use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe, Lag};
+use thalweg_wire::shares::Lag;
 
 /// Describes a share group, or returns `None` if there is none of that name.
 pub(super) fn described(
@@ -41,14 +38,7 @@ fn member(described: &response::Member) -> Member {
 /// Returns the share group's start offset and lag in each partition. The lag comes from the
 /// coordinator, because records after the start offset may already be acknowledged.
 pub(super) fn positions(coordinator: &mut Coordinator) -> Result<Positions, Failure> {
-    let group = GroupToDescribe {
-        group_id: coordinator.group_id().0,
-        ..Default::default()
-    };
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![group],
-        ..Default::default()
-    };
+    let request = requests::share_offsets([coordinator.group_id()]);
     let reply = coordinator.call(&request, NEWEST, |reply| {
         reply.groups.first().map_or(0, |group| group.error_code)
     })?;
@@ -81,20 +71,7 @@ pub(super) fn alter_offsets(
     offsets: &Offsets,
     what: &str,
 ) -> Result<(), Failure> {
-    let topics = topics_of(offsets.keys()).into_iter().map(|topic| {
-        let of_topic = offsets.iter().filter(|((name, _), _)| name == topic);
-        let partitions = of_topic.map(|((_, partition), offset)| {
-            AlterShareGroupOffsetsRequestPartition::default()
-                .with_partition_index(*partition)
-                .with_start_offset(*offset)
-        });
-        AlterShareGroupOffsetsRequestTopic::default()
-            .with_topic_name(TopicName(text(topic)))
-            .with_partitions(partitions.collect())
-    });
-    let request = AlterShareGroupOffsetsRequest::default()
-        .with_group_id(coordinator.group_id())
-        .with_topics(topics.collect());
+    let request = requests::alter_share_offsets(coordinator.group_id(), offsets.clone());
     let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code)?;
     coordinator.check(reply.error_code, reply.error_message.as_deref(), what)?;
     for topic in &reply.responses {

@@ -1,18 +1,13 @@
-//! Compares the replicas of one partition, batch by batch, without any I/O of its own.
-//!
-//! Replicas apply retention and compaction at different times. So a replica may lack what lies
-//! below its log start, and the records that compaction may remove (see `keys`). What two replicas
-//! both have must be equal.
+//! Passes the replicas of one partition to a `LogComparison`, and turns its results into findings.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::keys::ExtraValues;
-use thalweg_base::crc::crc32c;
-use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
+use crate::compare::{Absence, Head, KeyShare, LogComparison, Logs, Observation};
+use crate::nonblocking::batches::Batch;
+use thalweg_wire::batch::BatchHeader;
 
 /// Maximum findings per partition. Beyond it, a new finding widens the last one of its kind.
 const FINDINGS_MAX: usize = 100;
@@ -105,6 +100,26 @@ impl Outcome {
         }
     }
 
+    fn observe(&mut self, observation: Observation, nodes: &[i32]) {
+        match observation {
+            Observation::Equal(_) => {}
+            Observation::Different(offsets, groups) => {
+                let named = |logs: &Vec<usize>| logs.iter().map(|it| nodes[*it]).collect();
+                self.note(Kind::Different, offsets, groups.iter().map(named).collect());
+            }
+            Observation::Absent {
+                log, why, offsets, ..
+            } => {
+                let kind = match why {
+                    Absence::BelowLogStart => Kind::Trimmed,
+                    Absence::Compacted => Kind::Compacted,
+                    Absence::Overlap(_) | Absence::Lost => Kind::Missing,
+                };
+                self.note_node(kind, offsets, nodes[log]);
+            }
+        }
+    }
+
     fn note_node(&mut self, kind: Kind, offsets: Range<i64>, node: i32) {
         self.note(kind, offsets, vec![vec![node]]);
     }
@@ -125,187 +140,140 @@ pub fn compare(
     is_compacted: bool,
     replicas: &mut impl Replicas,
 ) -> Outcome {
-    let mut outcome = Outcome::default();
-    let mut cursors: Vec<Cursor> = nodes.iter().map(|node| Cursor::new(*node)).collect();
-    cursors.sort_by_key(|cursor| cursor.node);
-    let mut extra = BTreeMap::<i32, ExtraValues>::new();
+    let mut nodes = nodes.to_vec();
+    nodes.sort_unstable();
+    let mut share = KeyShare::ALL;
     loop {
-        for cursor in &mut cursors {
-            cursor.fill(end, replicas, &mut outcome);
-        }
-        let heads = cursors.iter().filter_map(|cursor| cursor.batches.front());
-        let Some(offsets) = heads.map(Batch::offsets).min_by_key(|it| it.start) else {
-            break;
+        let keys = (is_compacted && nodes.len() > 1).then_some(share);
+        let mut pass = Pass {
+            comparison: LogComparison::new(Logs::Replicas(nodes.len()), is_compacted, keys),
+            cursors: nodes.iter().copied().map(Cursor::new).collect(),
+            outcome: Outcome::default(),
         };
-        let (mut copies, mut lacking) = (Vec::new(), None);
-        for cursor in &mut cursors {
-            let is_next = |batch: &mut Batch| batch.header.base_offset == offsets.start;
-            if let Some(batch) = cursor.batches.pop_front_if(is_next) {
-                copies.push((cursor.node, batch));
-            } else if let Some(kind) = cursor.why_absent(&offsets, is_compacted) {
-                lacking = lacking.or((kind == Kind::Compacted).then_some(cursor.node));
-                outcome.note_node(kind, offsets.clone(), cursor.node);
+        pass.read(end, replicas);
+        let has_overflowed = pass.check_keys(end, replicas);
+        let mut outcome = pass.outcome;
+        let differs = outcome.findings.iter().any(|it| it.kind.is_difference());
+        let Some(next) = share.next(has_overflowed).filter(|_| !differs) else {
+            if has_overflowed {
+                let why = "there are too many keys to compare".to_owned();
+                outcome.note(Kind::Unavailable(why), 0..end, Vec::new());
             }
-        }
-        outcome.batches_compared += u64::from(copies.len() > 1);
-        let groups = groups(copies.iter().map(|(node, batch)| (*node, &batch.bytes)));
-        let needs_keys = lacking.is_some() || extra.values().any(|it| !it.is_empty());
-        if is_compacted && (groups.len() > 1 || needs_keys) {
-            compare_compacted(&copies, lacking, &mut extra, &mut outcome);
-        } else if groups.len() > 1 {
-            outcome.note(Kind::Different, offsets, groups);
-        }
-    }
-    for cursor in cursors {
-        if let Some(values) = extra.remove(&cursor.node).filter(|it| !it.is_empty()) {
-            report_extra_values(cursor, end, values, replicas, &mut outcome);
-        }
-    }
-    outcome
-}
-
-/// Compares copies of one batch from which compaction may have removed different records. The node
-/// `lacking` has removed the whole batch.
-fn compare_compacted(
-    copies: &[(i32, Batch)],
-    lacking: Option<i32>,
-    extra: &mut BTreeMap<i32, ExtraValues>,
-    outcome: &mut Outcome,
-) {
-    let (header, offsets) = (&copies[0].1.header, copies[0].1.offsets());
-    let origins = groups(copies.iter().map(|(node, batch)| (*node, batch.origin())));
-    if origins.len() > 1 {
-        return outcome.note(Kind::Different, offsets, origins);
-    }
-    let mut by_offset: BTreeMap<i64, Vec<(i32, Record)>> = BTreeMap::new();
-    let mut nodes = Vec::new();
-    for (node, batch) in copies {
-        extra.entry(*node).or_default().on_batch(&batch.bytes);
-        let Some(all) = batch.records() else {
-            // The producer may have sent an undecodable batch before compaction was enabled.
-            if copies.iter().any(|(_, other)| other.bytes != batch.bytes) {
-                outcome.note_node(Kind::Damaged, offsets.clone(), *node);
-            }
-            continue;
+            return outcome;
         };
-        nodes.push(*node);
-        for record in all {
-            let copies = by_offset.entry(record.offset).or_default();
-            copies.push((*node, record));
-        }
-    }
-    for (offset, copies) in by_offset {
-        let offsets = offset..offset.saturating_add(1);
-        let lacks = |node: &&i32| copies.iter().all(|(holder, _)| holder != *node);
-        for node in nodes.iter().filter(lacks) {
-            outcome.note_node(Kind::Compacted, offsets.clone(), *node);
-        }
-        let lacking = lacking.or(nodes.iter().find(lacks).copied());
-        for (node, record) in &copies {
-            extra
-                .entry(*node)
-                .or_default()
-                .on_record(header, record, lacking);
-        }
-        let groups = groups(copies.into_iter());
-        if groups.len() > 1 {
-            outcome.note(Kind::Different, offsets, groups);
-        }
+        share = next;
     }
 }
 
-/// Reports a replica's extra values that no later record or abort marker supersedes.
-fn report_extra_values(
-    mut cursor: Cursor,
-    end: i64,
-    mut values: ExtraValues,
+/// One reading of all replicas.
+struct Pass {
+    comparison: LogComparison,
+    cursors: Vec<Cursor>,
+    outcome: Outcome,
+}
+
+impl Pass {
+    fn read(&mut self, end: i64, replicas: &mut impl Replicas) {
+        let nodes = Vec::from_iter(self.cursors.iter().map(|it| it.node));
+        loop {
+            for cursor in &mut self.cursors {
+                cursor.fill(end, replicas, &mut self.outcome);
+            }
+            let fronts = self.cursors.iter().filter_map(|it| it.batches.front());
+            let Some(first) = fronts.min_by_key(|it| it.start()) else {
+                return;
+            };
+            let offsets = first.start()..first.end();
+            let cursors = self.cursors.iter_mut().enumerate();
+            let heads = Vec::from_iter(cursors.filter_map(|(log, it)| it.head(log, &offsets)));
+            let copies = heads.iter().filter(|it| it.batch.is_some()).count();
+            self.outcome.batches_compared += u64::from(copies > 1);
+            let observe = &mut |it| self.outcome.observe(it, &nodes);
+            self.comparison.compare(heads, observe);
+            for (log, cursor) in self.cursors.iter_mut().enumerate() {
+                if let Some(batch) = cursor
+                    .batches
+                    .pop_front_if(|it| it.start() == offsets.start)
+                {
+                    self.comparison.follow(log, &batch);
+                }
+            }
+        }
+    }
+
+    /// Reports the values that only some replicas have in force. Returns true after an overflow.
+    fn check_keys(&mut self, end: i64, replicas: &mut impl Replicas) -> bool {
+        let is_explained = |log| {
+            self.comparison.unexplained(log, end).is_empty()
+                && self.comparison.deleted_values(log).is_none()
+        };
+        if (0..self.cursors.len()).all(is_explained) {
+            return self.comparison.has_overflowed();
+        }
+        // A replica may have compacted with records that were written during the comparison.
+        let Some(current_end) = replicas.current_end().map(|it| it.max(end)) else {
+            self.outcome.note_unknown_end(end);
+            return false;
+        };
+        self.read(current_end, replicas);
+        if self.comparison.has_overflowed() {
+            return true;
+        }
+        let mut holders = BTreeMap::<i64, Vec<i32>>::new();
+        for (log, first_reading) in self.cursors.iter().enumerate() {
+            let mut offsets = self.comparison.unexplained(log, end);
+            let mut cursor = Cursor::new(first_reading.node);
+            if let Some(mut search) = self.comparison.deleted_values(log) {
+                while let Some(batch) = cursor.next_batch(current_end, replicas, &mut self.outcome)
+                {
+                    search.on_batch(&batch);
+                }
+                if search.values.has_overflowed {
+                    return true;
+                }
+                offsets.extend(search.offsets());
+            }
+            // The record that supersedes a value may be in a range that could not be read.
+            let readable = first_reading.unreadable_end.max(cursor.unreadable_end)..end;
+            offsets.retain(|it| readable.contains(it));
+            offsets.sort_unstable();
+            for offset in still_present(cursor.node, &offsets, replicas, &mut self.outcome) {
+                holders.entry(offset).or_default().push(cursor.node);
+            }
+        }
+        for (offset, nodes) in holders {
+            let others = self.cursors.iter().filter(|it| {
+                it.log_start.max(it.unreadable_end) <= offset && !nodes.contains(&it.node)
+            });
+            let mut groups = vec![nodes.clone(), others.map(|it| it.node).collect()];
+            groups.retain(|it| !it.is_empty());
+            self.outcome
+                .note(Kind::Different, offset..offset + 1, groups);
+        }
+        false
+    }
+}
+
+/// Returns those of the sorted `offsets` that still have a record. A replica may have removed a
+/// value and its tombstone since the value was read.
+fn still_present(
+    node: i32,
+    mut offsets: &[i64],
     replicas: &mut impl Replicas,
     outcome: &mut Outcome,
-) {
-    let node = cursor.node;
-    // The other replica may have compacted records that were written during the comparison.
-    let Some(current_end) = replicas.current_end() else {
-        return outcome.note_unknown_end(end);
-    };
-    cursor.next = Some(end);
-    while !values.is_empty()
-        && let Some(batch) = cursor.next_batch(current_end, replicas, outcome)
-    {
-        values.on_batch(&batch.bytes);
-        for record in batch.records().into_iter().flatten() {
-            values.on_record(&batch.header, &record, None);
-        }
-    }
-    // The record that supersedes an earlier value may be in a range that could not be read.
-    let mut values = values.into_offsets().split_off(&cursor.unreadable_end);
-    // This replica may have removed a value and its tombstone since the value was read.
+) -> Vec<i64> {
     let mut cursor = Cursor::new(node);
-    while let Some((first, _)) = values.first_key_value() {
+    let mut present = Vec::new();
+    while let Some((first, last)) = offsets.first().zip(offsets.last()) {
         cursor.next = cursor.next.max(Some(*first));
-        let Some(batch) = cursor.next_batch(end, replicas, outcome) else {
-            return;
+        let Some(batch) = cursor.next_batch(last + 1, replicas, outcome) else {
+            break;
         };
-        for Record { offset, .. } in batch.records().into_iter().flatten() {
-            if let Some(lacking) = values.get(&offset) {
-                let groups = vec![vec![node], vec![*lacking]];
-                outcome.note(Kind::Different, offset..offset + 1, groups);
-            }
-        }
-        values = values.split_off(&batch.offsets().end);
+        let found = batch.records().into_iter().flatten().map(|it| it.offset);
+        present.extend(found.filter(|it| offsets.binary_search(it).is_ok()));
+        offsets = &offsets[offsets.partition_point(|it| *it < batch.end())..];
     }
-}
-
-/// Groups the nodes by their value.
-fn groups<T: PartialEq>(values: impl Iterator<Item = (i32, T)>) -> Vec<Vec<i32>> {
-    let mut groups: Vec<(T, Vec<i32>)> = Vec::new();
-    for (node, value) in values {
-        match groups.iter_mut().find(|(known, _)| *known == value) {
-            Some((_, nodes)) => nodes.push(node),
-            None => groups.push((value, vec![node])),
-        }
-    }
-    groups.into_iter().map(|(_, nodes)| nodes).collect()
-}
-
-#[derive(Debug)]
-struct Batch {
-    header: BatchHeader,
-    bytes: Bytes,
-}
-
-impl Batch {
-    /// Splits the first batch off `bytes`, or returns `None` if there is no complete batch.
-    fn take(bytes: &mut Bytes) -> Option<Self> {
-        let header = BatchHeader::parse(bytes).ok()?;
-        let size = header.size()?;
-        (BATCH_HEADER_BYTES..=bytes.len())
-            .contains(&size)
-            .then(|| Self {
-                header,
-                bytes: bytes.split_to(size),
-            })
-    }
-
-    fn offsets(&self) -> Range<i64> {
-        self.header.base_offset..self.header.last_offset().saturating_add(1)
-    }
-
-    fn records(&self) -> Option<Vec<Record>> {
-        let all = records(&self.bytes, BATCH_BYTES_MAX.as_usize());
-        all.and_then(Iterator::collect).ok()
-    }
-
-    fn is_intact(&self) -> bool {
-        crc32c(&self.bytes[BATCH_HEAD_BYTES..]) == self.header.crc
-    }
-
-    /// Returns the header fields that compaction never changes.
-    fn origin(&self) -> impl PartialEq + use<> {
-        let it = &self.header;
-        let producer = (it.producer_id, it.producer_epoch, it.base_sequence);
-        let kind = (it.is_transactional(), it.is_control());
-        (it.last_offset_delta, it.leader_epoch, producer, kind)
-    }
+    present
 }
 
 /// The read position in one replica.
@@ -370,15 +338,20 @@ impl Cursor {
         while next < wanted.end
             && let Some(batch) = Batch::take(&mut bytes)
         {
-            let offsets = batch.offsets();
-            if offsets.start >= wanted.end {
-                return wanted.end;
-            } else if !batch.is_intact() {
-                self.report(Kind::Damaged, offsets.clone(), outcome);
-            } else if offsets.end > next {
-                self.batches.push_back(batch);
+            let batch = match batch {
+                Ok(batch) if batch.start() < wanted.end => batch,
+                Err(invalid) if invalid.offset < wanted.end => {
+                    let start = invalid.offset.max(next);
+                    let last = BatchHeader::parse(&bytes).map_or(start, |it| it.last_offset());
+                    let offsets = start..last.clamp(start, wanted.end - 1) + 1;
+                    return self.report(Kind::Damaged, offsets, outcome);
+                }
+                _ => return wanted.end,
+            };
+            if batch.end() > next {
+                next = batch.end();
+                self.batches.extend((!batch.is_empty()).then_some(batch));
             }
-            next = next.max(offsets.end);
         }
         next
     }
@@ -390,21 +363,21 @@ impl Cursor {
         offsets.end
     }
 
-    /// Classifies why this replica lacks the batch at `offsets`. Returns `None` if already
-    /// reported.
-    fn why_absent(&mut self, offsets: &Range<i64>, is_compacted: bool) -> Option<Kind> {
+    /// Returns what this replica has at `offsets`, or `None` if those are reported as unreadable.
+    fn head(&mut self, log: usize, offsets: &Range<i64>) -> Option<Head<'_>> {
         self.reported.retain(|range| range.end > offsets.start);
-        if self.reported.iter().any(|range| range.start < offsets.end) {
-            return None;
-        }
-        let head = self.batches.front();
-        let overlaps = head.is_some_and(|batch| batch.header.base_offset < offsets.end);
-        Some(if offsets.start < self.log_start {
-            Kind::Trimmed
-        } else if is_compacted && !overlaps {
-            Kind::Compacted
-        } else {
-            Kind::Missing
+        let is_reported = self.reported.iter().any(|range| range.start < offsets.end);
+        let batch = self
+            .batches
+            .front()
+            .filter(|it| it.start() == offsets.start);
+        // A batch that contains the log start is compared as a whole.
+        let is_trimmed = batch.is_none() && offsets.start < self.log_start;
+        let log_start = if is_trimmed { offsets.end } else { 0 };
+        (batch.is_some() || !is_reported).then_some(Head {
+            log,
+            batch,
+            log_start,
         })
     }
 }

@@ -5,10 +5,9 @@
 //! Must not know: how replicas are stored or replicated. It is an ordinary Kafka client.
 //!
 //! It compares only records committed before it started, so concurrent writes have no effect. Start
-//! reading at `Verification::run`; `compare` and `keys` decide, `nodes` reads.
+//! reading at `Verification::run`; `compare` makes the findings, `nodes` reads.
 
 mod compare;
-mod keys;
 mod nodes;
 #[cfg(test)]
 mod tests;

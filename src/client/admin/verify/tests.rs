@@ -231,7 +231,7 @@ fn an_extra_value_is_a_difference_unless_a_later_record_has_its_key() {
     let mut tombstone_damaged = deleted.clone();
     tombstone_damaged[1].damaged = 20..31;
 
-    let expected = [finding(Kind::Different, 5..6, &[&[2], &[1]])];
+    let expected = [finding(Kind::Different, 5..6, &[&[2], &[1, 3]])];
     assert_eq!(differences(&unexplained), expected);
     assert_eq!(differences(&deleted), []);
     assert_eq!(differences(&replaced_during_the_run), []);
@@ -244,17 +244,46 @@ fn an_extra_value_is_a_difference_only_if_its_transaction_committed() {
     let builder = BatchBuilder::new().producer(7, 0, 0).transactional();
     let value = keyed(builder, 5, "a", Some("value"));
 
-    let counts = [true, false].map(|commits| {
-        let marker = Marker {
-            producer_id: 7,
-            producer_epoch: 0,
-            coordinator_epoch: 0,
-            commits,
-        };
-        let marker = marker.batch(0).expect("a marker").bytes;
-        let marker = [&30_i64.to_be_bytes(), &marker[8..]].concat();
-        differences(&with_extra(&[&value, &marker.into()])).len()
-    });
+    let counts = [true, false]
+        .map(|commits| differences(&with_extra(&[&value, &marker_at_30(commits)])).len());
 
     assert_eq!(counts, [1, 0]);
+}
+
+#[test]
+fn an_aborted_record_does_not_excuse_a_replica_that_has_lost_its_key() {
+    let value = keyed(BatchBuilder::new(), 5, "a", Some("committed"));
+    let builder = BatchBuilder::new().producer(7, 0, 0).transactional();
+    let later = keyed(builder, 25, "a", Some("later"));
+
+    let counts = [true, false].map(|commits| {
+        let mut replicas = with_extra(&[&value, &later, &marker_at_30(commits)]);
+        replicas[0].batches = replicas[1].batches.clone();
+        replicas[2].batches = replicas[1].batches[1..].to_vec();
+        differences(&replicas).len()
+    });
+
+    assert_eq!(counts, [0, 1]);
+}
+
+#[test]
+fn a_replica_that_has_a_value_without_its_tombstone_differs() {
+    let value = keyed(BatchBuilder::new(), 5, "a", Some("deleted"));
+    let mut replicas = with_extra(&[&value, &keyed(BatchBuilder::new(), 30, "a", None)]);
+    replicas[0].batches = replicas[1].batches.clone();
+    replicas[2].batches.insert(0, value);
+
+    let expected = [finding(Kind::Different, 5..6, &[&[3], &[1, 2]])];
+    assert_eq!(differences(&replicas), expected);
+}
+
+fn marker_at_30(commits: bool) -> Bytes {
+    let marker = Marker {
+        producer_id: 7,
+        producer_epoch: 0,
+        coordinator_epoch: 0,
+        commits,
+    };
+    let marker = marker.batch(0).expect("a marker").bytes;
+    [&30_i64.to_be_bytes(), &marker[8..]].concat().into()
 }

@@ -1,7 +1,6 @@
 //! The route that shows what `thalweg mirror run` has last reported to this cluster, and the check
 //! for changes that would break a copy.
 
-mod network;
 mod report;
 
 use std::sync::{Arc, Mutex};
@@ -12,11 +11,11 @@ use serde_json::Value;
 use super::cache::{Cache, items_kept_for};
 use super::{REQUEST_TIMEOUT, RETRY_TIMEOUT, api_error};
 use crate::api::{ApiError, ApiRequest};
-use network::ConsoleNetwork;
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::configs::ConfigResource;
-use thalweg_client::{Admin, Client, MirrorDriver, Pool, lock, shown};
+use thalweg_client::nonblocking::Driver;
+use thalweg_client::{Admin, Client, Pool, lock, shown};
 use thalweg_mirror::{STATE_TOPIC, Side, Status, Timing};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult as Config;
@@ -83,12 +82,9 @@ impl Mirror {
         let mut connector = client.connector().clone();
         connector.check_allowed(code, STATE_TOPIC)?;
         connector.pool = Some(Arc::clone(&self.pool));
-        let driver = MirrorDriver::new();
-        let net = ConsoleNetwork {
-            driver: driver.with_cluster(Side::Target, connector.clone(), client.address()),
-            client_id: connector.config.client_id,
-            deadline,
-        };
+        let driver = Driver::new(connector.config.client_id);
+        let mut net = driver.with_cluster(Side::Target, connector.clone(), client.address());
+        net.deadline = Some(deadline);
         drop(client);
         let timing = Timing {
             command: Span::millis(RETRY_TIMEOUT.as_millis() as u64),
@@ -96,7 +92,7 @@ impl Mirror {
             ..Timing::default()
         };
         let _reading = lock(&self.reading);
-        let status = net.driver.block_on(thalweg_mirror::status(&net, &timing));
+        let status = net.block_on(thalweg_mirror::status(&net, &timing));
         // A user with Describe but without Read gets the denial in the words of the other routes.
         let denial = ErrorCode::TopicAuthorizationFailed;
         if (status.as_ref()).is_err_and(|it| it.message.contains(denial.name())) {

@@ -258,6 +258,13 @@ async fn check_copied_back(operator: &Operator, name: &str, index: i32) -> Optio
 impl World {
     fn check_promoted(&mut self, site: Site, topics: &[String]) {
         for name in topics {
+            let retention = [OLD, NEW].map(|site| {
+                let config = &self.topic(site, name)?.config;
+                Some((config.retention_ms.is_some(), config.retention_bytes))
+            });
+            if retention[OLD] != retention[NEW] {
+                self.violate("a promoted topic lacks its retention", name);
+            }
             let is_complete = self.ledger.named(name).complete_before[site].is_some();
             if self.state(site, name) != Some(MirrorState::None) || !is_complete {
                 self.violate("a promoted topic is not writable", name);

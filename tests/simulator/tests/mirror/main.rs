@@ -10,10 +10,12 @@
 //! is the mirror's driver, and `operator` runs its commands. The applications are in `producers`,
 //! `consumers`, `admin` and `access`, and `ledger` has what they sent. A seed draws a `plan`, which
 //! `run`, `settle`, `cutover` and `restore` follow. `checks` compares the logs, and `claims` what
-//! the commands say about them. `scripted` has one scenario per test.
+//! the commands say about them. `agreement` compares the commands with each other, and `resets`
+//! changes a group without members. `scripted` has one scenario per test.
 
 mod access;
 mod admin;
+mod agreement;
 mod checks;
 mod claims;
 mod client;
@@ -24,6 +26,7 @@ mod network;
 mod operator;
 mod plan;
 mod producers;
+mod resets;
 mod restore;
 mod run;
 mod scripted;
@@ -54,6 +57,10 @@ const EVENTS: &[&str] = &[
     admin::RECORDS_DELETED,
     admin::TOPIC_DELETED,
     admin::UNCLEAN_ELECTION,
+    agreement::ALL_ACCEPT,
+    agreement::ALL_REFUSE,
+    resets::GROUP_DELETED,
+    resets::GROUP_RESET,
     checks::EQUAL_PRODUCER_IDS,
     claims::DIFFERENCE_FOUND,
     claims::RESTARTED,

@@ -14,8 +14,8 @@ use simulator::broker::text;
 use simulator::cluster::clients::node_of;
 use simulator::cluster::{ClientSocket, Reply as Received};
 use thalweg_base::{Span, Ticks};
+use thalweg_client::nonblocking::network::{Call, CallError, CallId, Channel, Peer, Reply};
 use thalweg_cluster::Uuid;
-use thalweg_mirror::network::{Call, CallError, CallId, Channel, Peer, Reply};
 use thalweg_mirror::{Network, Notice, Side, Snapshot};
 use thalweg_wire::awaited::OWN_SOFTWARE;
 use thalweg_wire::messages::{ApiVersionsRequest, FetchRequest};
@@ -25,7 +25,8 @@ use thalweg_wire::{ApiKey, Request, RequestHeader, client, request};
 pub const SOURCE_CHANGED: &str = "the mirror sent a request that may change the source";
 
 /// The APIs that change nothing, with their newest versions in Kafka 2.4, or -1.
-const READS: [(ApiKey, i16); 19] = [
+const READS: [(ApiKey, i16); 20] = [
+    (ApiKey::DescribeLogDirs, 1),
     (ApiKey::Fetch, 11),
     (ApiKey::ListOffsets, 5),
     (ApiKey::Metadata, 9),
@@ -66,6 +67,10 @@ pub struct Transit {
     pub messages: Vec<String>,
     /// The last progress that any process has reported.
     pub progress: Snapshot,
+    /// The newest versions of some APIs on a source.
+    pub versions_max: BTreeMap<i16, i16>,
+    /// A source's records reach only a fetch that waits this long, as with a remote tier.
+    pub remote_read_ms: i32,
     processes: u64,
 }
 
@@ -115,6 +120,8 @@ struct Connection {
     queue: VecDeque<(CallId, Call)>,
     /// The call whose response is next, with its API key and version.
     in_flight: Option<(CallId, i16, i16)>,
+    /// How long the last fetch may wait.
+    fetch_wait_ms: i32,
 }
 
 impl Launch {
@@ -312,6 +319,10 @@ impl Process {
         };
         let reply = Reply { version, frame };
         if key == ApiKey::Fetch as i16 && peer.side == Side::Source {
+            if connection.fetch_wait_ms < world.transit.remote_read_ms && has_records(&reply) {
+                let cancelled = CallError::Connection("a remote read was cancelled".to_owned());
+                return Some((id, Err(cancelled)));
+            }
             world.note_served(site, &reply);
         }
         Some((id, Ok(reply)))
@@ -338,6 +349,8 @@ impl Process {
             return Ok(None);
         };
         let (min, max) = versions.get(&call.api_key).ok_or(CallError::Unsupported)?;
+        let limit = world.transit.versions_max.get(&call.api_key);
+        let max = limit.filter(|_| peer.side == Side::Source).unwrap_or(max);
         let version = call.max_version.min(*max);
         if version < call.min_version.max(*min) {
             return Err(CallError::Unsupported);
@@ -345,6 +358,9 @@ impl Process {
         let (id, call) = connection.queue.pop_front().expect("it is not empty");
         let frame = (call.encode)(version, id.0 as i32);
         let frame = frame.unwrap_or_else(|it| panic!("{it:?}: API {} v{version}", call.api_key));
+        if call.api_key == ApiKey::Fetch as i16 {
+            connection.fetch_wait_ms = max_wait_ms(&frame);
+        }
         let changes = may_change(&frame);
         if changes && peer.side == Side::Source && !self.launch.may_change_source {
             world.violate(SOURCE_CHANGED, format_args!("API {}", call.api_key));
@@ -413,6 +429,20 @@ fn versions_in(frame: Bytes, is_old_kafka: bool) -> Option<BTreeMap<i16, (i16, i
     (response.error_code == 0).then(|| ranges.collect())
 }
 
+/// Returns the field that follows the replica id in a Fetch request.
+fn max_wait_ms(frame: &Bytes) -> i32 {
+    let mut body = frame.slice(4..);
+    RequestHeader::parse(&mut body).expect("it is valid");
+    i32::from_be_bytes([body[4], body[5], body[6], body[7]])
+}
+
+fn has_records(reply: &Reply) -> bool {
+    let decoded = client::decode::<FetchRequest>(reply.version, reply.frame.clone());
+    let topics = decoded.expect("the response is valid").1.responses;
+    let mut partitions = topics.iter().flat_map(|it| &it.partitions);
+    partitions.any(|it| batches_in(it.records.as_ref()).next().is_some())
+}
+
 /// Returns true unless a request frame only reads.
 fn may_change(frame: &Bytes) -> bool {
     let key = i16::from_be_bytes([frame[4], frame[5]]);
@@ -428,6 +458,10 @@ fn may_change(frame: &Bytes) -> bool {
 }
 
 impl Network for Process {
+    fn client_id(&self) -> &'static str {
+        "thalweg-mirror"
+    }
+
     fn bootstrap(&self, side: Side) -> Vec<String> {
         let site = self.launch.site(side);
         let nodes = self.shared.with(|world| world.sims[site].cluster.nodes);
@@ -479,7 +513,6 @@ impl Network for Process {
 
     fn notify(&self, notice: Notice) {
         self.shared.with(|world| match notice {
-            Notice::Progress(snapshot) => world.transit.progress = snapshot,
             Notice::Info(message) | Notice::Error(message) => {
                 world.event(
                     "mirror: message",

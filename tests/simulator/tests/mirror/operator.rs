@@ -25,6 +25,7 @@ pub const TIMING: Timing = Timing {
     groups: Span::millis(1_500),
     quiet: Span::millis(3_500),
     stale: Span::seconds(3),
+    transaction: Span::seconds(60),
 };
 
 #[derive(Clone)]
@@ -67,6 +68,11 @@ impl Operator {
         self.with(|options| options.topics = selection)
     }
 
+    pub fn excluding(&self, topic: &str) -> Self {
+        let selection = Selection::new(None, Some(topic)).expect("it is a name");
+        self.with(|options| options.topics = selection)
+    }
+
     fn launch(&self) -> Launch {
         let (shared, mut launch) = (&self.shared, Launch::new(self.route));
         (launch.user, launch.requests_max) = (self.user, self.requests_max);
@@ -100,9 +106,10 @@ impl Operator {
         launch.requests_max = launch
             .requests_max
             .map(|it| it * (1 + self.shared.below(20)));
+        let on_progress = |snapshot| self.shared.with(|it| it.transit.progress = snapshot);
         let procedure = async |net: &dyn Network| match is_back {
-            true => mirror::run_back(net, &self.options).await,
-            false => mirror::run(net, &self.options).await,
+            true => mirror::run_back(net, &self.options, &on_progress).await,
+            false => mirror::run(net, &self.options, &on_progress).await,
         };
         let command = ["operator: run", "operator: run --back"][usize::from(is_back)];
         self.execute((command, launch), procedure).await
@@ -150,12 +157,7 @@ impl Operator {
     }
 
     pub async fn verify(&self, topics: &[String]) -> Result<mirror::Verification, Failure> {
-        let options = mirror::VerifyOptions {
-            topics: topics.to_vec(),
-            timing: self.options.timing,
-            ..Default::default()
-        };
-        let procedure = async |net: &dyn Network| mirror::verify(net, &options).await;
+        let procedure = async |net: &dyn Network| mirror::verify(net, &self.options, topics).await;
         (self.execute(("operator: verify", self.launch()), procedure)).await
     }
 
@@ -183,10 +185,7 @@ impl Operator {
     }
 
     pub async fn promote(&self, topics: &[String]) -> Result<Vec<mirror::Promoted>, Failure> {
-        let timing = &self.options.timing;
-        let procedure = async |net: &dyn Network| {
-            mirror::promote(net, timing, topics, self.options.skips_acls).await
-        };
+        let procedure = async |net: &dyn Network| mirror::promote(net, &self.options, topics).await;
         (self.execute(("operator: promote", self.launch()), procedure)).await
     }
 

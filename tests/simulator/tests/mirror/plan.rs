@@ -21,7 +21,7 @@ const FEATURES: [(Feature, u64); 7] = [
 /// How a run continues after the copy has been through its faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The copy catches up.
+    /// The copy catches up, and all commands judge it.
     CaughtUp,
     /// The copy is a backup, and catches up.
     Backup,
@@ -60,7 +60,7 @@ impl Plan {
         let random = &mut stream(seed, "plan");
         // The longer endings are drawn less often.
         let endings = [
-            (CaughtUp, 1),
+            (CaughtUp, 3),
             (Restore, 2),
             (Backup, 2),
             (Standby, 5),

@@ -11,6 +11,7 @@ use super::ledger::{EARLY, ORDERS, TEMPORARY, UNCLEAN};
 use super::operator::{Operator, names};
 use super::plan::{Ending, Plan};
 use super::producers::Workload;
+use super::resets;
 use super::world::{FORWARD, NEW, OLD, Outcome, Shared, Site, Stop, Task, World, simulate};
 use thalweg_base::Span;
 use thalweg_wire::mirror::MirrorState;
@@ -61,7 +62,10 @@ impl Run {
         self.start_members(OLD);
         self.consumers.push(consume_all(&shared, NEW));
         // Without topic ids, only a different log shows that a topic was created again.
-        let mut admins = vec![Admin::start(&shared, !plan.is_old_kafka)];
+        let mut admins = vec![
+            Admin::start(&shared, !plan.is_old_kafka),
+            resets::start(&shared),
+        ];
         if plan.has_logins {
             admins.push(access::start_changes(&shared).await);
         }
@@ -93,7 +97,8 @@ impl Run {
         }
         self.settle().await?;
         match plan.ending {
-            Ending::CaughtUp | Ending::Backup => Some(()),
+            Ending::CaughtUp => self.end_with_agreement().await,
+            Ending::Backup => Some(()),
             Ending::Restore => self.restore_source().await,
             _ => self.migrate().await,
         }

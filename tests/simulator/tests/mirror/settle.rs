@@ -6,6 +6,7 @@ use super::client::Client;
 use super::consumers::committed_offsets;
 use super::ledger::{BRIEF, KEYS, ORDERS, UNCLEAN};
 use super::operator::names;
+use super::resets;
 use super::run::{GROUPS, Run};
 use super::world::{NEW, OLD, TIMEOUT, World};
 use thalweg_base::Span;
@@ -93,6 +94,9 @@ impl Run {
                 return Err(format!("{group} is at {found:?}, not at {expected:?}"));
             }
         }
+        if equal.iter().any(|it| it == ORDERS) {
+            resets::compare(shared).await?;
+        }
         if self.plan.has_logins {
             access::compare(shared).await?;
         }
@@ -130,19 +134,13 @@ impl Run {
     }
 
     fn compare_starts_and_configs(&self, world: &mut World, name: &str) -> Result<(), String> {
-        let retention =
-            [OLD, NEW].map(|site| world.topic(site, name)?.overrides.get("retention.ms"));
-        let (keep, unlimited) = (self.operator.options.keep, "-1".to_owned());
-        let expected = if keep {
-            Some(&unlimited)
-        } else {
-            retention[OLD]
-        };
-        if expected.is_some() && retention[NEW] != expected {
+        let retention = world.topic(NEW, name).map(|it| it.config.retention_ms);
+        let keep = self.operator.options.keep;
+        if retention != Some(None) {
             return Err(format!("{name} has the retention.ms {retention:?}"));
         }
-        // The target applies retention by itself.
-        let may_be_higher = [BRIEF, KEYS].contains(&name);
+        // A restored source may not have applied its retention again.
+        let may_be_higher = [BRIEF, KEYS].contains(&name) && world.ledger.is_restored;
         for partition in 0..world.partition_count(OLD, name) {
             let starts = [OLD, NEW].map(|it| Some(world.facts(it, name, partition)?.log_start));
             let is_due = starts[OLD] == starts[NEW] || may_be_higher && starts[OLD] < starts[NEW];

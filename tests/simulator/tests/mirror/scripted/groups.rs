@@ -94,6 +94,10 @@ fn a_copied_offset_is_not_beyond_the_copy() {
         it.copy_orders().await;
 
         assert_eq!(it.offset(NEW).await, 3);
+        it.check_not_moved(FAILED, "which ends at 3 on the source")
+            .await;
+        it.check_all_refuse("reset-offsets").await;
+        it.write(OLD, ORDERS, 4).await;
         it.check_not_moved(
             TRY_AGAIN,
             "at offset 7 of orders:0, which is copied up to 3",
@@ -180,6 +184,7 @@ fn a_group_with_members_on_either_side_does_not_move() {
 #[test]
 fn a_group_that_still_commits_does_not_move() {
     script(async |it| {
+        it.write(OLD, ORDERS, 60).await;
         it.copy_orders().await;
         it.commit(OLD, GROUP, (ORDERS, 0)).await;
         let script = it.clone();

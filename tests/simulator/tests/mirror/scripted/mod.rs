@@ -3,7 +3,8 @@
 //! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `gaps` replicas
 //! that have compacted differently, `settings` configs, ACLs and quotas, `groups` `move-group`,
 //! `group_changes` resets and deletions of groups, `promotion` both kinds of `promote`, `way_back`
-//! `reverse` and `run --back`, and `limits` rates, sizes and timeouts.
+//! `reverse` and `run --back`, and `limits` rates, sizes and timeouts. `obstacles` has what all
+//! commands refuse, `retention` what a promotion deletes, and `sources` other brokers.
 
 mod cleanup;
 mod copy;
@@ -11,8 +12,11 @@ mod gaps;
 mod group_changes;
 mod groups;
 mod limits;
+mod obstacles;
 mod promotion;
+mod retention;
 mod settings;
+mod sources;
 mod way_back;
 
 use std::fmt::Debug;

@@ -200,12 +200,32 @@ fn promote_refuses_a_copy_that_has_deleted_what_the_source_retains() {
 }
 
 #[test]
-fn promoting_all_topics_names_those_without_a_copy() {
+fn promoting_all_topics_refuses_one_without_a_copy_unless_it_is_excluded() {
     script(async |it| {
         it.copy_orders().await;
         it.admin(OLD).create("other", 1, &[]).await;
 
-        it.operator.promote(&[]).await.expect("it is complete");
+        check_fails(
+            it.operator.promote(&[]).await,
+            TRY_AGAIN,
+            "other has no copy",
+        );
+        assert!(
+            !it.operator
+                .verify(&[])
+                .await
+                .expect("it is read")
+                .is_equal()
+        );
+        assert!(
+            !it.operator
+                .status(true)
+                .await
+                .expect("it is read")
+                .is_caught_up()
+        );
+        assert_eq!(it.try_copy(&it.operator.excluding(OTHER)).await, Ok(()));
+        assert_eq!(it.operator.check_agreement().await, None);
 
         check_has(&it.messages(), "they are not mirrored: other");
     });

@@ -14,12 +14,17 @@ fn script_with_logins(test: impl AsyncFnOnce(&Script)) {
 }
 
 impl Script {
-    async fn send<R: Message>(&self, site: Site, request: &R, version: i16) -> R::Response {
+    pub(super) async fn send<R: Message>(
+        &self,
+        site: Site,
+        request: &R,
+        version: i16,
+    ) -> R::Response {
         let response = self.client(site).call(None, request, version).await;
         response.expect("there are no faults")
     }
 
-    fn config(&self, key: &str) -> Option<String> {
+    pub(super) fn config(&self, key: &str) -> Option<String> {
         (self.shared).with(|world| world.topic(NEW, ORDERS)?.overrides.get(key).cloned())
     }
 
@@ -49,7 +54,7 @@ fn a_default_of_the_source_holds_on_the_target_and_flush_settings_are_only_repor
             .set_config(ORDERS, ("flush.messages", "1000"))
             .await;
 
-        it.copy_orders().await;
+        it.promote_orders().await;
 
         assert_eq!(it.config("retention.ms").as_deref(), Some(month));
         assert_eq!(it.config("flush.messages"), None);
@@ -73,7 +78,7 @@ fn a_short_default_retention_of_one_broker_that_is_not_in_force_is_not_copied() 
         [Outline::of(&[1; 3]), Outline::of(&[1])],
         prepare,
         async |it| {
-            it.copy_orders().await;
+            it.promote_orders().await;
 
             assert_eq!(it.config("retention.ms").as_deref(), Some("604800000"));
             assert_eq!(it.config("retention.bytes").as_deref(), Some("-1"));

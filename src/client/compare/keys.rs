@@ -1,21 +1,23 @@
-//! Checks that compaction explains the records which only one side has.
+//! Checks that compaction explains the records which only some logs have.
 //!
 //! Compaction removes a value only if its transaction was aborted, or if a later committed record
-//! has the same key. A side keeps that marker or record for as long as it keeps the value. If it
-//! has neither, a deleted key has come back on this side, or the other has lost the key.
+//! has the same key. A log keeps that marker or record for as long as it keeps the value. If it
+//! has neither, a deleted key has come back in this log, or another has lost the key.
 //!
-//! Compaction removes a tombstone only after the values before it. If the target has such a value
-//! but not the source's tombstone, it was copied from a replica that had already removed that.
+//! Compaction removes a tombstone only after the values before it. A log that has such a value but
+//! not the tombstone was copied from a replica that had already removed that.
 
 use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};
 
-use crate::batches::Batch;
+use crate::nonblocking::batches::Batch;
 use thalweg_wire::batch::{Marker, Record};
 
 /// The most keys in one `LastRecords`, about 60 MiB.
 const KEYS_MAX: usize = 1_000_000;
+/// The most passes over a partition with many keys, which covers about 30 million of them.
+const PASSES_MAX: u32 = 32;
 
 type KeyHash = u128;
 
@@ -28,6 +30,16 @@ pub struct KeyShare {
 
 impl KeyShare {
     pub const ALL: Self = Self { index: 0, count: 1 };
+
+    /// Returns the share of the next pass, if any. An overflow starts over with fewer keys.
+    pub fn next(self, has_overflowed: bool) -> Option<Self> {
+        if has_overflowed {
+            let count = self.count * 2;
+            return (count <= PASSES_MAX).then_some(Self { index: 0, count });
+        }
+        let index = self.index + 1;
+        (index < self.count).then_some(Self { index, ..self })
+    }
 }
 
 /// Follows one log, and keeps those of the selected records that are the last of their keys.
@@ -61,7 +73,7 @@ impl LastRecords {
         self.has_overflowed || (self.by_key.is_empty() && self.undecided.is_empty())
     }
 
-    /// Processes the side's next record.
+    /// Processes the log's next record.
     pub fn on_record(&mut self, batch: &Batch, record: &Record, is_selected: bool) {
         let key = record.key.as_ref().filter(|_| !batch.header.is_control());
         let Some(key) = key.filter(|_| is_selected || !self.is_empty()) else {
@@ -82,7 +94,7 @@ impl LastRecords {
             self.by_key.len() + self.undecided.len() + self.committed.len() > KEYS_MAX;
     }
 
-    /// Processes the side's next batch, which may end a transaction.
+    /// Processes the log's next batch, which may end a transaction.
     pub fn on_batch(&mut self, batch: &Batch) {
         let Some(marker) = Marker::read(&batch.bytes) else {
             return;
@@ -129,7 +141,7 @@ impl LastRecords {
     }
 }
 
-/// Follows the target's log, and finds the live values of keys that the source has deleted.
+/// Follows one log, and finds the live values of keys that another has deleted.
 pub struct DeletedValues<'a> {
     tombstones: &'a LastRecords,
     pub values: LastRecords,

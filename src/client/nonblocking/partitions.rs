@@ -6,22 +6,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::client::Route;
-use crate::network::{Channel, Peer};
-use crate::tasks::{Context, check_code, copy_of, join_all, millis, text};
+use super::network::{Channel, Peer};
+use super::routing::Route;
+use super::tasks::{Context, check_code, copy_of, join_all, millis};
+use crate::admin::partition_stats::log_dirs_request;
+use crate::{EARLIEST, LATEST, requests, text};
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{
-    DescribeLogDirsRequest, FetchRequest, FetchResponse, ListOffsetsRequest,
-    OffsetForLeaderEpochRequest, ProduceRequest, TopicName,
+    FetchRequest, FetchResponse, OffsetForLeaderEpochRequest, ProduceRequest, TopicName,
 };
 use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
 
@@ -124,48 +123,49 @@ pub fn for_each<T>(count: usize, results: Result<Results<T>, Failure>) -> Result
     results.unwrap_or_else(|failure| (0..count).map(|_| Err(copy_of(&failure))).collect())
 }
 
+/// The error code and the value of each partition in a response.
+type Rows<'a, T> = HashMap<(&'a str, i32), (i16, T)>;
+
+/// Returns the result of each requested partition. `action` names the request in a failure.
+fn in_order<P, T: Copy>(items: &[(Route, P)], rows: &Rows<'_, T>, action: &str) -> Results<T> {
+    let results = items.iter().map(|(route, _)| {
+        let row = rows.get(&(&*route.topic, route.index));
+        let (code, value) = row.ok_or_else(|| omitted(route))?;
+        check_code(*code, None, format_args!("{action} of {route}")).map(|()| *value)
+    });
+    results.collect()
+}
+
 pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound) -> Results<i64> {
+    let timestamp = match bound {
+        Bound::LogStart => EARLIEST,
+        Bound::HighWatermark | Bound::LastStable => LATEST,
+        Bound::Timestamp(time_ms) => time_ms.max(0),
+    };
     let items = Vec::from_iter(routes.iter().map(|route| (route.clone(), ())));
     let send = async |peer: &Peer, items: &[(Route, ())]| {
-        let partition = |(route, ()): &(Route, ())| {
-            ListOffsetsPartition::default()
-                .with_partition_index(route.index)
-                .with_current_leader_epoch(route.leader_epoch)
-                .with_timestamp(match bound {
-                    Bound::LogStart => -2,
-                    Bound::HighWatermark | Bound::LastStable => -1,
-                    Bound::Timestamp(time_ms) => time_ms.max(0),
-                })
-        };
-        let topics = by_topic(items).map(|(route, items)| {
-            ListOffsetsTopic::default()
-                .with_name(name_of(route))
-                .with_partitions(items.iter().map(partition).collect())
-        });
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_isolation_level(i8::from(bound == Bound::LastStable))
-            .with_topics(topics.collect());
-        // From version 5 on, a new leader reports no offset rather than an outdated one (KIP-207).
-        let response = context.call(peer, 5..=7, request).await?;
-        let mut found = HashMap::new();
-        for topic in &response.topics {
-            let partitions = topic.partitions.iter();
-            found.extend(partitions.map(|it| ((topic.name.as_str(), it.partition_index), it)));
+        let wanted = items
+            .iter()
+            .map(|(it, ())| (&it.topic, it.index, timestamp));
+        let mut request = requests::list_offsets(wanted);
+        request.isolation_level = i8::from(bound == Bound::LastStable);
+        let partitions = request.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        for (partition, (route, ())) in partitions.zip(items) {
+            partition.current_leader_epoch = route.leader_epoch;
         }
-        let results = items.iter().map(|(route, ())| {
-            let found = found.get(&(&*route.topic, route.index));
-            let found = found.ok_or_else(|| omitted(route))?;
-            check_code(
-                found.error_code,
-                None,
-                format_args!("listing the offsets of {route}"),
-            )?;
-            Some(found.offset)
-                .filter(|it| *it >= 0 || matches!(bound, Bound::Timestamp(_)))
-                .ok_or_else(|| omitted(route))
-        });
-        Ok(results.collect())
+        // Version 4 has leader epochs. Every Kafka from 2.2 on offers version 5, with which a new
+        // leader reports no offset rather than an outdated one (KIP-207).
+        let response = context.call(peer, 4..=7, request).await?;
+        let mut rows = Rows::new();
+        for topic in &response.topics {
+            for it in &topic.partitions {
+                if it.error_code != 0 || it.offset >= 0 || timestamp >= 0 {
+                    let key = (topic.name.as_str(), it.partition_index);
+                    rows.insert(key, (it.error_code, it.offset));
+                }
+            }
+        }
+        Ok(in_order(items, &rows, "listing the offsets"))
     };
     to_leaders(context, &items, send).await
 }
@@ -189,11 +189,8 @@ pub async fn offset_of(context: &Context<'_>, route: &Route, bound: Bound) -> Re
 
 /// Returns the size of a partition on its leader.
 pub async fn partition_size(context: &Context<'_>, route: &Route) -> Result<i64, Failure> {
-    let topic = DescribableLogDirTopic::default()
-        .with_topic(name_of(route))
-        .with_partitions(vec![route.index]);
-    let request = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
-    let response = context.call(&route.peer, 3..=4, request).await?;
+    let request = log_dirs_request(&[(name_of(route), route.index)]);
+    let response = context.call(&route.peer, 1..=4, request).await?;
     check_code(
         response.error_code,
         None,
@@ -224,25 +221,17 @@ pub async fn epoch_ends(context: &Context<'_>, items: &[(Route, i32)]) -> Result
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
         let response = context.call(peer, 3..=4, request).await?;
-        let mut found = HashMap::new();
+        let mut rows = Rows::new();
         for topic in &response.topics {
-            let partitions = topic.partitions.iter();
-            found.extend(partitions.map(|it| ((topic.topic.as_str(), it.partition), it)));
+            for it in &topic.partitions {
+                let end = EpochEnd {
+                    epoch: it.leader_epoch,
+                    offset: it.end_offset,
+                };
+                rows.insert((topic.topic.as_str(), it.partition), (it.error_code, end));
+            }
         }
-        let results = items.iter().map(|(route, _)| {
-            let found = found.get(&(&*route.topic, route.index));
-            let found = found.ok_or_else(|| omitted(route))?;
-            check_code(
-                found.error_code,
-                None,
-                format_args!("checking the epoch of {route}"),
-            )?;
-            Ok(EpochEnd {
-                epoch: found.leader_epoch,
-                offset: found.end_offset,
-            })
-        });
-        Ok(results.collect())
+        Ok(in_order(items, &rows, "checking the epoch"))
     };
     to_leaders(context, items, send).await
 }
@@ -422,6 +411,11 @@ pub async fn produce(context: &Context<'_>, items: &[(Route, Bytes)]) -> Results
             ];
             if forgotten.iter().any(|it| it.code() == found.error_code) {
                 return Ok(None);
+            }
+            if found.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+                return Err(Failure::failed(format!(
+                    "producing to {route} needs Write; remove any ACL that stops its producers"
+                )));
             }
             let what = format_args!("producing to {route}");
             check_code(found.error_code, found.error_message.as_deref(), what)?;

@@ -1,4 +1,4 @@
-//! Runs the mirror's commands over real connections, each of which has a thread.
+//! Runs procedures over real connections, each of which has a thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use super::network::{
+    Call, CallError, CallId, Channel, Network, Notice, Peer, Reply, Side, time_left,
+};
 use crate::connector::split_servers;
 use crate::failures::connection_failure;
 use crate::{Client, ClientError, Connector, Failure, lock};
 use thalweg_base::Ticks;
-use thalweg_mirror::network::{Call, CallError, CallId, Channel, Peer, Reply, time_left};
-use thalweg_mirror::{Network, Notice, Side};
 use thalweg_wire::mirror::MIRROR_SOFTWARE;
 
 /// How long a broker gets for each step of a handshake.
@@ -25,11 +26,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 type Completion = (CallId, Result<Reply, CallError>);
 
 /// The `Network` of the command line and the console.
-pub struct MirrorDriver {
+pub struct Driver {
     /// The identity and the bootstrap servers of each side that was given.
     clusters: BTreeMap<Side, (Connector, Vec<String>)>,
     is_stopping: Box<dyn Fn() -> bool>,
     notify: Box<dyn Fn(Notice)>,
+    client_id: &'static str,
+    /// The time from which every call fails. `Timing` bounds each request, but not their number.
+    pub deadline: Option<Instant>,
     started: Instant,
     wake_at: Cell<Ticks>,
     next_call: Cell<u64>,
@@ -67,10 +71,12 @@ struct Worker {
     connection: Option<(Client, Arc<TcpStream>)>,
 }
 
-impl MirrorDriver {
+impl Driver {
     /// Creates a driver without clusters, which never stops and drops all notices.
-    pub fn new() -> Self {
+    pub fn new(client_id: &'static str) -> Self {
         Self {
+            client_id,
+            deadline: None,
             clusters: BTreeMap::new(),
             is_stopping: Box::new(|| false),
             notify: Box::new(drop),
@@ -101,7 +107,7 @@ impl MirrorDriver {
         self
     }
 
-    /// Runs a command of the mirror that uses this driver.
+    /// Runs a procedure that uses this driver.
     pub fn block_on<T>(&self, command: impl Future<Output = T>) -> T {
         let mut command = pin!(command);
         loop {
@@ -153,13 +159,11 @@ impl MirrorDriver {
     }
 }
 
-impl Default for MirrorDriver {
-    fn default() -> Self {
-        Self::new()
+impl Network for Driver {
+    fn client_id(&self) -> &'static str {
+        self.client_id
     }
-}
 
-impl Network for MirrorDriver {
     fn bootstrap(&self, side: Side) -> Vec<String> {
         let cluster = self.clusters.get(&side);
         cluster
@@ -193,6 +197,11 @@ impl Network for MirrorDriver {
     }
 
     fn take(&self, call: CallId) -> Option<Result<Reply, CallError>> {
+        if self.deadline.is_some_and(|it| it <= Instant::now()) {
+            self.cancel(call);
+            let why = "the operation took too long".to_owned();
+            return Some(Err(CallError::Connection(why)));
+        }
         let mut calls = self.calls.borrow_mut();
         let result = calls.get_mut(&call)?.result.take()?;
         calls.remove(&call);
@@ -304,5 +313,30 @@ fn call_error(failure: Failure) -> CallError {
     match failure.is_retriable() {
         true => CallError::Connection(message),
         false => CallError::Security(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::super::{Timing, routing, tasks};
+    use super::*;
+
+    #[test]
+    fn a_broker_that_never_responds_is_given_up_at_the_deadline() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let mut net =
+            Driver::new("test").with_cluster(Side::Target, Connector::plaintext(), &address);
+        net.deadline = Some(Instant::now() + Duration::from_millis(50));
+        let context = tasks::Context {
+            net: &net,
+            timing: Timing::default(),
+        };
+
+        let result = net.block_on(routing::Client::new(context, Side::Target).topology());
+
+        assert!(result.unwrap_err().message.ends_with("took too long"));
     }
 }

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::client::Route;
-use crate::network::Channel;
-use crate::partitions::{Bound, FetchLimits, Fetched, fetch, offset_of};
-use crate::tasks::Context;
+use super::network::{Channel, Side};
+use super::partitions::{Bound, FetchLimits, Fetched, fetch, offset_of};
+use super::routing::Route;
+use super::tasks::Context;
 use thalweg_base::Span;
 use thalweg_base::crc::crc32c;
 use thalweg_base::failure::Failure;
@@ -184,10 +184,17 @@ impl<'a> Reader<'a> {
 
     /// Fetches once, also if the range is empty.
     pub async fn fetch_more(&mut self) -> Result<(), Failure> {
+        // A target has no remote tier, and a fetch that waits would hold up its other requests.
+        let may_be_remote = self.route.peer.side == Side::Source && self.next < self.end;
+        let wait = if may_be_remote {
+            self.context.timing.stored_wait()
+        } else {
+            Span(0)
+        };
         let limits = FetchLimits {
             bytes: self.fetch_bytes,
             partition_bytes: self.fetch_bytes,
-            wait: Span(0),
+            wait,
         };
         let items = [(self.route.clone(), self.next)];
         let mut fetched = fetch(&self.context, Channel::Admin, &items, limits).await?;

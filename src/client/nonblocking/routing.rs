@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::network::{Channel, Peer, Side};
-use crate::tasks::{Context, check_code, text};
+use super::network::{Channel, Peer, Side};
+use super::tasks::{Context, check_code};
+use crate::{address_of, metadata_request};
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
 /// Sends requests that any broker of a cluster can answer. It keeps to one broker until that fails,
 /// so that consecutive responses come from the same metadata.
@@ -118,31 +118,16 @@ impl<'a> Client<'a> {
 
     /// Describes all topics that the user may see.
     pub async fn topology(&mut self) -> Result<Topology, Failure> {
-        self.describe(None).await
+        self.describe(metadata_request([""; 0]).with_topics(None))
+            .await
     }
 
     /// Describes the brokers and these topics, without creating any.
     pub async fn topology_of(&mut self, topics: &[&str]) -> Result<Topology, Failure> {
-        self.describe(Some(named_topics(topics))).await
+        self.describe(metadata_request(topics)).await
     }
 
-    /// Returns those of `topics` that do not exist. A list of all topics also lacks those that the
-    /// user may not describe.
-    pub async fn deleted<'n>(&mut self, mut topics: Vec<&'n str>) -> Result<Vec<&'n str>, Failure> {
-        if !topics.is_empty() {
-            let topology = self.topology_of(&topics).await?;
-            topics.retain(|name| !topology.topics.contains_key(*name));
-        }
-        Ok(topics)
-    }
-
-    async fn describe(
-        &mut self,
-        topics: Option<Vec<MetadataRequestTopic>>,
-    ) -> Result<Topology, Failure> {
-        let request = MetadataRequest::default()
-            .with_topics(topics)
-            .with_allow_auto_topic_creation(false);
+    async fn describe(&mut self, request: MetadataRequest) -> Result<Topology, Failure> {
         let context = self.context.with_timeout(self.context.timing.metadata);
         let mut attempts_left = self.addresses.len().min(3);
         let response = loop {
@@ -211,6 +196,12 @@ impl Topology {
         let side = self.side;
         let missing = || Failure::failed(format!("{side} has no topic {name}"));
         let topic = self.topics.get(name).ok_or_else(missing)?;
+        if topic.is_hidden() {
+            return Err(Failure::failed(format!(
+                "an ACL of {side} hides {name} (TOPIC_AUTHORIZATION_FAILED); allow Read and \
+                 DescribeConfigs on it, or leave it out with --topics or --exclude"
+            )));
+        }
         check_code(
             topic.error_code,
             None,
@@ -265,6 +256,11 @@ impl Topology {
 }
 
 impl Topic {
+    /// Returns whether the user may not describe the topic, which need not exist.
+    pub fn is_hidden(&self) -> bool {
+        self.error_code == ErrorCode::TopicAuthorizationFailed.code()
+    }
+
     pub fn partition_count(&self) -> i32 {
         self.leaders.len() as i32
     }
@@ -280,19 +276,5 @@ impl Leader {
 impl std::fmt::Display for Route {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{} on {}", self.topic, self.index, self.peer.side)
-    }
-}
-
-pub fn named_topics(names: &[&str]) -> Vec<MetadataRequestTopic> {
-    let named =
-        |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-    names.iter().map(named).collect()
-}
-
-/// Formats `HOST:PORT`, with brackets around an IPv6 address.
-pub fn address_of(host: &str, port: i32) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
     }
 }

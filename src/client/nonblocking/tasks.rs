@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::Poll;
 
-use crate::network::{Call, CallError, CallId, Network, Peer, Reply};
-use crate::{Notice, Timing};
+use super::Timing;
+use super::network::{Call, CallError, CallId, Network, Notice, Peer, Reply};
 use thalweg_base::failure::{Failure, UNAVAILABLE};
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::client::{self, Message};
-use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
+use thalweg_wire::{ApiKey, ErrorCode};
 
 /// The driver and the timeouts, which every procedure needs.
 #[derive(Clone, Copy)]
@@ -177,13 +177,15 @@ pub struct Tasks<'a, K, T> {
     running: BTreeMap<K, Pin<Box<dyn Future<Output = T> + 'a>>>,
 }
 
-impl<'a, K: Ord + Copy, T> Tasks<'a, K, T> {
-    pub fn new() -> Self {
+impl<K, T> Default for Tasks<'_, K, T> {
+    fn default() -> Self {
         Self {
             running: BTreeMap::new(),
         }
     }
+}
 
+impl<'a, K: Ord + Copy, T> Tasks<'a, K, T> {
     pub fn contains(&self, key: K) -> bool {
         self.running.contains_key(&key)
     }
@@ -222,7 +224,7 @@ pub async fn join_all<'a, T>(
     context: &Context<'_>,
     futures: impl IntoIterator<Item = impl Future<Output = T> + 'a>,
 ) -> Vec<T> {
-    let (mut tasks, mut results) = (Tasks::new(), Vec::new());
+    let (mut tasks, mut results) = (Tasks::default(), Vec::new());
     for (index, future) in futures.into_iter().enumerate() {
         tasks.spawn(index, future);
     }
@@ -235,10 +237,6 @@ pub async fn join_all<'a, T>(
 
 pub fn millis(span: Span) -> u64 {
     span.0 / 1_000_000
-}
-
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Returns a copy of a failure, which is needed for each partition of a failed request.
@@ -255,6 +253,18 @@ pub fn about(subject: impl std::fmt::Display, failure: Failure) -> Failure {
         message: format!("{subject}: {}", failure.message),
         code: failure.code,
     }
+}
+
+/// Fails with one line for each failure. The result is retriable only if all of them are.
+pub fn fail_with_all<'a>(failures: impl IntoIterator<Item = &'a Failure>) -> Result<(), Failure> {
+    let failures = Vec::from_iter(failures);
+    let Some(worst) = failures.iter().min_by_key(|it| it.is_retriable()) else {
+        return Ok(());
+    };
+    Err(Failure {
+        message: Vec::from_iter(failures.iter().map(|it| it.message.as_str())).join("\n"),
+        code: worst.code,
+    })
 }
 
 /// Returns whether a call has failed because the broker lacks the API or its version.

@@ -1,6 +1,6 @@
-//! What the mirror needs from its driver: connections, clocks, and a place for its messages.
+//! What a procedure needs from its driver: connections, clocks, and a place for its messages.
 //!
-//! The mirror's procedures are futures that wait only for a `Network`. They use no waker: the
+//! Procedures are futures that wait only for a `Network`. They use no waker: the
 //! driver polls the one top-level future again whenever a call has completed, or the time given to
 //! `wake_at` has come. So the command line and the simulator run the same code.
 
@@ -8,7 +8,6 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::Notice;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::WireError;
 
@@ -58,7 +57,7 @@ pub struct Call {
     pub min_version: i16,
     pub max_version: i16,
     pub encode: Encode,
-    /// When the mirror cancels the call. A driver must not begin to send it later.
+    /// When the procedure cancels the call. A driver must not begin to send it later.
     pub deadline: Ticks,
 }
 
@@ -84,7 +83,15 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// The driver of the mirror. No method may block.
+/// A message from a running procedure to the operator.
+#[derive(Clone, Debug)]
+pub enum Notice {
+    Info(String),
+    /// Something has failed. The procedure goes on.
+    Error(String),
+}
+
+/// The driver of a procedure. No method may block.
 pub trait Network {
     /// Returns the bootstrap addresses of a cluster. They are empty if it was not given.
     fn bootstrap(&self, side: Side) -> Vec<String>;
@@ -104,9 +111,7 @@ pub trait Network {
     /// Passes on a message for the operator.
     fn notify(&self, notice: Notice);
     /// Returns the client id of all requests, by which brokers apply quotas and count traffic.
-    fn client_id(&self) -> &'static str {
-        "thalweg-mirror"
-    }
+    fn client_id(&self) -> &'static str;
 }
 
 /// Returns how long it is from `now` until `deadline`, or zero if that has passed.

@@ -3,25 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::client::{Client, Topology, address_of};
-use crate::network::{Channel, Peer};
-use crate::partitions::{Results, for_each};
-use crate::tasks::{Context, check_code, copy_of, is_unsupported, join_all, text};
+use super::network::{Channel, Peer};
+use super::partitions::{Results, for_each};
+use super::routing::{Client, Topology};
+use super::tasks::{Context, check_code, copy_of, is_unsupported, join_all};
+use crate::{address_of, requests, text};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
-use thalweg_wire::messages::alter_share_group_offsets_request::{
-    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
-};
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::{
-    AlterShareGroupOffsetsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId,
-    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    DescribeGroupsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
 };
-use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
-use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The most groups whose offsets are read in one request.
 const GROUPS_PER_REQUEST: usize = 50;
@@ -181,8 +173,25 @@ pub async fn coordinator_of(client: &mut Client<'_>, group: &str) -> Result<Peer
     })
 }
 
-/// The fields of one partition in a response to OffsetFetch.
-type Row<'a> = (&'a TopicName, i32, i64, i32, &'a Option<StrBytes>, i16);
+/// One partition of a response: its topic and index, its error code, and its offset.
+type Row<'a> = (&'a str, i32, i16, Committed);
+
+/// Returns the rows of an OffsetFetch response, whose types differ between its versions.
+macro_rules! rows_of {
+    ($response:expr) => {
+        $response.topics.iter().flat_map(|topic| {
+            let name = topic.name.as_str();
+            topic.partitions.iter().map(move |it| {
+                let committed = Committed {
+                    offset: it.committed_offset,
+                    leader_epoch: it.committed_leader_epoch,
+                    metadata: it.metadata.as_deref().unwrap_or_default().to_owned(),
+                };
+                (name, it.partition_index, it.error_code, committed)
+            })
+        })
+    };
+}
 
 fn collect<'a>(
     group: &Group,
@@ -194,14 +203,9 @@ fn collect<'a>(
         return Ok(offsets);
     }
     group.check(code, "reading")?;
-    for (topic, index, offset, leader_epoch, metadata, code) in rows {
+    for (topic, index, code, committed) in rows {
         group.check(code, "reading")?;
-        let committed = Committed {
-            offset,
-            leader_epoch,
-            metadata: metadata.as_deref().unwrap_or_default().to_owned(),
-        };
-        offsets.extend((offset >= 0).then(|| ((topic.as_str().into(), index), committed)));
+        offsets.extend((committed.offset >= 0).then(|| ((topic.into(), index), committed)));
     }
     Ok(offsets)
 }
@@ -234,14 +238,8 @@ async fn fetch_together(
     groups: &[&Group],
     is_settled: bool,
 ) -> Result<Results<Offsets>, Failure> {
-    let named = |it: &&Group| {
-        OffsetFetchRequestGroup::default()
-            .with_group_id(it.id())
-            .with_topics(None)
-    };
-    let request = OffsetFetchRequest::default()
-        .with_groups(groups.iter().map(named).collect())
-        .with_require_stable(is_settled);
+    let request =
+        requests::group_offsets(groups.iter().map(|it| it.id())).with_require_stable(is_settled);
     let response = context.call(&groups[0].coordinator, 8..=9, request).await?;
     let results = groups.iter().map(|group| {
         let found = response
@@ -249,20 +247,7 @@ async fn fetch_together(
             .iter()
             .find(|it| it.group_id.as_str() == group.name);
         let found = found.ok_or_else(|| Failure::try_again("the response lacks a group"))?;
-        let rows = found.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| {
-                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                (
-                    &topic.name,
-                    it.partition_index,
-                    offset,
-                    epoch,
-                    &it.metadata,
-                    it.error_code,
-                )
-            })
-        });
-        collect(group, found.error_code, rows)
+        collect(group, found.error_code, rows_of!(found))
     });
     Ok(results.collect())
 }
@@ -280,50 +265,23 @@ async fn fetch_one(
         .call_by(&group.coordinator, 5..=7, build)
         .await?
         .response;
-    let rows = response.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|it| {
-            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-            (
-                &topic.name,
-                it.partition_index,
-                offset,
-                epoch,
-                &it.metadata,
-                it.error_code,
-            )
-        })
-    });
-    collect(group, response.error_code, rows)
+    collect(group, response.error_code, rows_of!(response))
 }
 
 async fn fetch_start_offsets(context: &Context<'_>, group: &Group) -> Result<Offsets, Failure> {
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![GroupToDescribe {
-            group_id: group.id().0,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = requests::share_offsets([group.id()]);
     let response = context.call(&group.coordinator, 0..=1, request).await?;
     let omitted = || Failure::try_again("the response lacks a group");
     let found = response.groups.first().ok_or_else(omitted)?;
-    let names = Vec::from_iter(
-        found
-            .topics
-            .iter()
-            .map(|it| TopicName(text(&it.topic_name))),
-    );
-    let rows = found.topics.iter().zip(&names).flat_map(|(topic, name)| {
-        let partitions = topic.partitions.iter();
-        partitions.map(move |it| {
-            (
-                name,
-                it.partition_index,
-                it.start_offset,
-                -1,
-                &None,
-                it.error_code,
-            )
+    let rows = found.topics.iter().flat_map(|topic| {
+        let name = topic.topic_name.as_str();
+        topic.partitions.iter().map(move |it| {
+            let committed = Committed {
+                offset: it.start_offset,
+                leader_epoch: -1,
+                metadata: String::new(),
+            };
+            (name, it.partition_index, it.error_code, committed)
         })
     });
     collect(group, found.error_code, rows)
@@ -336,69 +294,20 @@ pub async fn commit(
     group: &Group,
     offsets: &Offsets,
 ) -> Result<(), Failure> {
-    let entries = Vec::from_iter(offsets);
-    let topics = entries.chunk_by(|left, right| left.0.0 == right.0.0);
-    let topics = topics.map(|entries| (TopicName(text(&entries[0].0.0)), entries));
-    let codes = match group.is_share_group {
-        true => alter_start_offsets(context, group, topics).await?,
-        false => commit_offsets(context, group, topics).await?,
-    };
-    codes
-        .into_iter()
-        .try_for_each(|code| group.check(code, "committing"))
-}
-
-/// The offsets of one topic.
-type TopicOffsets<'a> = (TopicName, &'a [(&'a (Arc<str>, i32), &'a Committed)]);
-
-/// Sets a share group's start offsets, and returns the error codes.
-async fn alter_start_offsets(
-    context: &Context<'_>,
-    group: &Group,
-    topics: impl Iterator<Item = TopicOffsets<'_>>,
-) -> Result<Vec<i16>, Failure> {
-    let topics = topics.map(|(name, entries)| {
-        let partitions = entries.iter().map(|((_, index), committed)| {
-            AlterShareGroupOffsetsRequestPartition::default()
-                .with_partition_index(*index)
-                .with_start_offset(committed.offset)
-        });
-        AlterShareGroupOffsetsRequestTopic::default()
-            .with_topic_name(name)
-            .with_partitions(partitions.collect())
-    });
-    let request = AlterShareGroupOffsetsRequest::default()
-        .with_group_id(group.id())
-        .with_topics(topics.collect());
-    let response = context.call(&group.coordinator, 0..=0, request).await?;
-    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-    let codes = partitions.map(|it| it.error_code);
-    Ok([response.error_code].into_iter().chain(codes).collect())
-}
-
-/// Commits a consumer group's offsets, and returns the error codes.
-async fn commit_offsets(
-    context: &Context<'_>,
-    group: &Group,
-    topics: impl Iterator<Item = TopicOffsets<'_>>,
-) -> Result<Vec<i16>, Failure> {
-    let topics = topics.map(|(name, entries)| {
-        let partitions = entries.iter().map(|((_, index), committed)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*index)
-                .with_committed_offset(committed.offset)
-                .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text(&committed.metadata)))
-        });
-        OffsetCommitRequestTopic::default()
-            .with_name(name)
-            .with_partitions(partitions.collect())
-    });
-    let request = OffsetCommitRequest::default()
-        .with_group_id(group.id())
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(topics.collect());
+    let entries = offsets
+        .iter()
+        .map(|((topic, index), it)| ((topic.to_string(), *index), it));
+    if group.is_share_group {
+        let starts = entries.map(|(at, it)| (at, it.offset));
+        let request = requests::alter_share_offsets(group.id(), starts);
+        let response = context.call(&group.coordinator, 0..=0, request).await?;
+        group.check(response.error_code, "committing")?;
+        let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        return partitions.try_for_each(|it| group.check(it.error_code, "committing"));
+    }
+    let entries = entries.map(|(at, it)| (at, it.offset, it.metadata.as_str()));
+    let request = requests::commit(group.id(), entries);
     let response = context.call(&group.coordinator, 5..=8, request).await?;
-    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    Ok(partitions.map(|it| it.error_code).collect())
+    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    partitions.try_for_each(|it| group.check(it.error_code, "committing"))
 }

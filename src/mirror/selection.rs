@@ -1,0 +1,126 @@
+//! The topics that a move is about: those that `run` has selected, also if an ACL hides them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::{self, Grant, Kind};
+use crate::routing::{Client, Topology};
+use crate::state::State;
+use crate::tasks::millis;
+use crate::{RunOptions, Selection, Timing};
+use thalweg_access::acl::{PatternType, ResourceType};
+use thalweg_base::failure::Failure;
+
+/// The most names in one Metadata request.
+const NAMES_PER_REQUEST: usize = 1_000;
+
+/// The flags of a `run`, which it stores for the other commands.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunFlags {
+    topics: Option<String>,
+    exclude: Option<String>,
+    skips_groups: bool,
+    skips_acls: bool,
+    started_ms: i64,
+}
+
+/// What all runs for one source have selected.
+#[derive(Default)]
+pub struct Selected {
+    /// The selections that no later run with the same `--topics` has replaced.
+    all: Vec<Selection>,
+    /// Those of them whose runs were the last to report.
+    pub current: Vec<Selection>,
+    pub has_groups: bool,
+    pub has_acls: bool,
+}
+
+impl RunFlags {
+    pub fn of(options: &RunOptions, started_ms: i64) -> Self {
+        let [topics, exclude] = options.topics.patterns.clone();
+        Self {
+            topics,
+            exclude,
+            skips_groups: options.skips_groups,
+            skips_acls: options.skips_acls,
+            started_ms,
+        }
+    }
+}
+
+impl Selected {
+    pub fn of(state: &State, cluster_id: &str, timing: &Timing) -> Result<Self, Failure> {
+        let runs = state.errors.iter().filter_map(|(key, report)| {
+            key.strip_prefix(cluster_id)?.strip_prefix(' ')?;
+            Some((report.flags.as_ref()?, report.time_ms))
+        });
+        let newest_ms = runs.clone().map(|it| it.1).max().unwrap_or(0);
+        let mut selected = Self::default();
+        for (flags, reported_ms) in runs.clone() {
+            let mut others = runs.clone().map(|it| it.0).filter(|it| *it != flags);
+            if others.any(|it| it.topics == flags.topics && it.started_ms > reported_ms) {
+                continue;
+            }
+            let selection = Selection::new(flags.topics.as_deref(), flags.exclude.as_deref())?;
+            if newest_ms.abs_diff(reported_ms) <= millis(timing.stale) {
+                selected.current.push(selection.clone());
+                selected.has_groups |= !flags.skips_groups;
+                selected.has_acls |= !flags.skips_acls;
+            }
+            selected.all.push(selection);
+        }
+        Ok(selected)
+    }
+
+    /// Returns whether a topic must have a copy.
+    pub fn requires(&self, topic: &str) -> bool {
+        self.current.iter().any(|it| it.contains(topic))
+    }
+
+    /// Returns whether a topic is left out even if it has a copy.
+    pub fn excludes(&self, topic: &str) -> bool {
+        self.all.iter().any(|it| it.excludes(topic))
+            && !self.all.iter().any(|it| it.contains(topic))
+    }
+}
+
+/// Returns the target's topics that were copied from this source.
+pub fn copies_of(state: &State, source: &Topology, target: &Topology) -> Vec<Arc<str>> {
+    let topics = target.topics.iter().filter(|(_, topic)| {
+        let binding = state.bindings.get(&topic.id);
+        binding.is_some_and(|it| it.cluster_id == source.cluster_id)
+    });
+    topics.map(|(name, _)| name.clone()).collect()
+}
+
+/// Adds the topics that a list of all topics omits because the user may not describe them. It tries
+/// the `known` names and those in ACLs, where `PREFIX*` stands for the topics with a prefix.
+pub async fn add_hidden(
+    source: &mut Client<'_>,
+    topology: &mut Topology,
+    known: Vec<Arc<str>>,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    let grants = match access::describe(source, Kind::Acls).await {
+        Err(failure) if failure.is_retriable() => return Err(failure),
+        // With `--skip acls` the user need not see them, of which `check` warns.
+        grants => grants.ok().flatten().unwrap_or_default(),
+    };
+    let mut names = BTreeSet::from_iter(known);
+    let acls = grants.keys().filter_map(Grant::acl);
+    for acl in acls.filter(|it| it.resource == ResourceType::Topic) {
+        names.insert(match acl.pattern {
+            PatternType::Literal => acl.name.clone(),
+            PatternType::Prefixed => format!("{}*", acl.name).into(),
+        });
+    }
+    names.retain(|it| is_selected(it) && !topology.topics.contains_key(it));
+    for names in Vec::from_iter(names.iter().map(|it| &**it)).chunks(NAMES_PER_REQUEST) {
+        let mut found = source.topology_of(names).await?.topics;
+        found.retain(|_, it| it.is_hidden() || !it.leaders.is_empty());
+        topology.topics.extend(found);
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Checks that `check`, `status`, `verify` and `promote --all` judge the same clusters alike.
+
+use super::admin::Admin;
+use super::client::Client;
+use super::ledger::ORDERS;
+use super::operator::Operator;
+use super::resets::commit;
+use super::run::Run;
+use super::world::{NEW, OLD};
+
+pub const ALL_ACCEPT: &str = "check: all commands accept";
+pub const ALL_REFUSE: &str = "check: all commands refuse";
+const DISAGREE: &str = "the commands judge by different rules";
+
+impl Operator {
+    /// Runs the four commands while nothing is written, and returns the refusal of `promote`.
+    pub async fn check_agreement(&self) -> Option<String> {
+        let report = self.check().await.expect("there are no faults");
+        let status = self.status(true).await.expect("there are no faults");
+        let verified = self.verify(&[]).await.expect("there are no faults");
+        let promoted = self.promote(&[]).await;
+        let succeeds = promoted
+            .as_ref()
+            .is_ok_and(|all| all.iter().all(|it| !it.has_later_writes));
+        let verdicts = [
+            report.problems.is_empty(),
+            status.is_caught_up(),
+            verified.is_equal(),
+        ];
+        let refusal = promoted.err().map(|it| it.message);
+        let problems = report.problems.join("\n");
+        let mut lines = refusal.iter().flat_map(|it| it.lines());
+        if verdicts != [succeeds; 3] || !lines.all(|it| problems.contains(it)) {
+            let detail = format!("{verdicts:?} {refusal:?} {problems} {status:?} {verified:?}");
+            self.shared.violate(DISAGREE, detail);
+        }
+        self.shared
+            .count(if succeeds { ALL_ACCEPT } else { ALL_REFUSE });
+        refusal
+    }
+}
+
+impl Run {
+    /// Ends a run that has caught up with a promotion, which may have an obstacle.
+    pub async fn end_with_agreement(&mut self) -> Option<()> {
+        let shared = &self.shared;
+        self.consumers.clear();
+        // `status` also shows what `run` has reported during the faults.
+        let has_no_errors = async {
+            while !self.operator.status(false).await.is_ok_and(|it| {
+                it.errors
+                    .iter()
+                    .all(|it| it.contains("promoted topic lacks"))
+            }) {
+                shared.sleep_up_to(500).await;
+            }
+        };
+        shared
+            .require("run keeps reporting errors", has_no_errors)
+            .await?;
+        match shared.below(5) {
+            0 => {
+                for site in [NEW, OLD] {
+                    Admin::new(shared, site).create("taken", 1, &[]).await;
+                }
+            }
+            1 => Admin::new(shared, NEW).delete_records(ORDERS, 0, 0).await,
+            2 => commit(&mut Client::new(shared, OLD), "ahead", ORDERS, 1 << 40).await,
+            _ => {}
+        }
+        self.operator.check_agreement().await;
+        Some(())
+    }
+}

@@ -1,0 +1,144 @@
+//! What `check`, `status`, `verify` and `promote` all refuse, and `move-group --all`.
+
+use super::super::consumers::Member;
+use super::groups::GROUP;
+use super::*;
+use simulator::broker::security::{allow, create_acl};
+use simulator::broker::text;
+use thalweg_access::acl::{Action, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use thalweg_base::failure::FAILED;
+use thalweg_mirror::MoveOptions;
+
+impl Script {
+    pub(super) async fn check_all_refuse(&self, text: &str) {
+        check_has(self.operator.check_agreement().await.as_slice(), text);
+    }
+
+    /// Returns a script whose operator may do everything but this on the source.
+    async fn denied(&self, action: Action<'_>, pattern: PatternType) -> Self {
+        let mut acl = allow("bob", action);
+        acl.pattern = pattern;
+        acl.permission = Permission::Deny;
+        self.send(OLD, &create_acl(&acl), 3).await;
+        for (resource, name) in [
+            (ResourceType::Topic, "*"),
+            (ResourceType::Group, "*"),
+            (ResourceType::Cluster, CLUSTER_NAME),
+        ] {
+            let mut acl = allow("bob", Operation::All.on_topic(name));
+            acl.resource = resource;
+            for site in [OLD, NEW] {
+                self.send(site, &create_acl(&acl), 3).await;
+            }
+        }
+        let mut script = self.clone();
+        script.operator.user = "bob";
+        script
+    }
+}
+
+#[test]
+fn a_topic_that_an_acl_hides_fails_every_command_until_it_is_excluded() {
+    for (name, pattern) in [(OTHER, PatternType::Literal), ("ot", PatternType::Prefixed)] {
+        script_on(single_nodes(), World::require_logins, async |it| {
+            it.admin(OLD).create(OTHER, 1, &[]).await;
+            it.commit(OLD, GROUP, (ORDERS, 0)).await;
+            let it = it.denied(Operation::All.on_topic(name), pattern).await;
+            let text = format!("hides {name}");
+
+            check_has(
+                &it.operator.check().await.expect("it is read").problems,
+                &text,
+            );
+            check_fails(it.try_copy(&it.operator).await, FAILED, "not copied: ot");
+            it.check_not_moved(FAILED, &text).await;
+            it.check_all_refuse(&text).await;
+            assert_eq!(it.try_copy(&it.operator.excluding("ot.*")).await, Ok(()));
+            assert_eq!(it.operator.check_agreement().await, None);
+        });
+    }
+}
+
+#[test]
+fn a_listed_topic_that_a_prefix_hides_fails_every_command() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        let it = it
+            .denied(Operation::All.on_topic("ot"), PatternType::Prefixed)
+            .await;
+        let both = it.operator.selecting(&names(&[ORDERS, OTHER]));
+
+        check_fails(it.try_copy(&both).await, FAILED, OTHER);
+        it.check_all_refuse("hides other").await;
+    });
+}
+
+#[test]
+fn a_group_that_an_acl_hides_fails_every_command() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        it.commit(OLD, "secret", (ORDERS, 0)).await;
+        let it = it
+            .denied(Operation::All.on_group("secret"), PatternType::Literal)
+            .await;
+
+        check_fails(it.try_copy(&it.operator).await, FAILED, "'secret'");
+        it.check_all_refuse("'secret'").await;
+    });
+}
+
+#[test]
+fn only_an_old_transaction_is_a_problem_and_already_before_the_copy() {
+    script(async |it| {
+        let _producer = it.begin_transaction(OLD, ORDERS).await;
+        let problems = async || it.operator.check().await.expect("it is read").problems;
+        assert_eq!(problems().await, [""; 0]);
+
+        it.shared
+            .sleep(it.operator.options.timing.transaction)
+            .await;
+
+        check_has(&problems().await, "find-hanging");
+        it.copy().await;
+        it.check_all_refuse("find-hanging").await;
+    });
+}
+
+#[test]
+fn offset_metadata_that_the_target_would_refuse_is_named_with_its_config() {
+    const KEY: &str = "offset.metadata.max.bytes";
+    let prepare = |world: &mut World| {
+        let configs = &mut world.sims[OLD].cluster.broker_configs;
+        configs.push((KEY, "8000".to_owned()));
+    };
+    script_on(single_nodes(), prepare, async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 0)).await;
+        it.copy().await;
+        let mut request = commit_of(GROUP, ORDERS, &[(0, 0)]);
+        request.topics[0].partitions[0].committed_metadata = Some(text(&"m".repeat(6_000)));
+
+        let response = it.send(OLD, &request, 7).await;
+
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
+        it.check_all_refuse(KEY).await;
+    });
+}
+
+#[test]
+fn all_groups_move_except_those_that_are_listed_as_refused() {
+    script(async |it| {
+        it.copy_orders().await;
+        for (group, offset) in [("ahead", 9), ("busy", 1), (GROUP, 2)] {
+            it.commit(OLD, group, (ORDERS, offset)).await;
+        }
+        let _busy = Member::join_only(&it.shared, "busy", OLD).await;
+        let _viewer = Member::join_only(&it.shared, "viewer", OLD).await;
+
+        let result = it.operator.move_with(MoveOptions::default()).await;
+
+        let message = result.expect_err("two are refused").message;
+        let refused = Vec::from_iter(message.lines().filter_map(|it| it.split('\'').nth(1)));
+        assert_eq!(refused, ["ahead", "busy"]);
+        assert_eq!(it.offset(NEW).await, 2);
+        check_has(&it.messages(), "no offsets to move: 'viewer'");
+    });
+}
