@@ -101,8 +101,14 @@ fn replace_disk(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
     } else {
         ""
     };
+    let advice = if lost.iter().any(|it| it.starts_with("__transaction_state-")) {
+        "\nAfter the start, restart the transactional producers, and abort each transaction that \
+         `thalweg transaction list` shows as Hanging."
+    } else {
+        ""
+    };
     let text = format!(
-        "The shards {shards:?} start empty{refill}.\n{}The old disk cannot be put back.",
+        "The shards {shards:?} start empty{refill}.\n{}The old disk cannot be put back.{advice}",
         listed("have no other replica, and lose all their records", &lost)
     );
     print_outcome(options, &with_next_step(options, &text), json)

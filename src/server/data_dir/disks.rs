@@ -84,6 +84,7 @@ pub fn replace_missing(dir: &mut DataDir, execute: bool) -> Result<Vec<u16>, Fai
 }
 
 /// Returns the names of the partitions whose only replica is on one of these `shards` of `node`.
+/// Internal topics come last, because a report prints only the first names.
 pub fn unreplicated(metadata: &Metadata, node: NodeId, shards: &[u16]) -> Vec<String> {
     let mut names = Vec::new();
     for topic in metadata.topics() {
@@ -95,5 +96,6 @@ pub fn unreplicated(metadata: &Metadata, node: NodeId, shards: &[u16]) -> Vec<St
             }
         }
     }
+    names.sort_by_key(|it| it.starts_with("__"));
     names
 }
