@@ -175,7 +175,7 @@ fn put_endpoints_tag(out: &mut Writer, endpoints: &[NodeEndpoint]) -> Result<(),
 
 fn put_topic(
     out: &mut Writer,
-    topic: TopicReply,
+    mut topic: TopicReply,
     preferred: &mut Iter<'_, i32>,
 ) -> Result<(), WireError> {
     if out.version >= 13 {
@@ -184,7 +184,7 @@ fn put_topic(
         out.text(Some(&topic.name))?;
     }
     out.length(topic.partitions.len())?;
-    for partition in topic.partitions {
+    for partition in &mut topic.partitions {
         put_partition(out, partition, preferred.next().copied().unwrap_or(-1))?;
     }
     out.no_tags();
@@ -193,21 +193,30 @@ fn put_topic(
 
 fn put_partition(
     out: &mut Writer,
-    partition: PartitionReply,
+    partition: &mut PartitionReply,
     preferred: i32,
 ) -> Result<(), WireError> {
-    out.buffer.put_i32(partition.index);
-    out.buffer.put_i16(partition.error.code());
-    out.buffer.put_i64(partition.high_watermark);
-    out.buffer.put_i64(partition.last_stable_offset);
+    let offsets = [partition.high_watermark, partition.last_stable_offset];
+    out.partition_head(partition.index, partition.error, offsets);
     if out.version >= 5 {
         out.buffer.put_i64(partition.log_start_offset);
+    }
+    let is_idle = partition.records.is_empty()
+        && partition.current_leader.is_none()
+        && partition.aborted.as_ref().is_none_or(Vec::is_empty);
+    if is_idle && out.flexible {
+        // Most partitions of a sessionless fetch end like this: a null or empty list of aborted
+        // transactions, the preferred replica, empty records, and no tagged fields.
+        let [a, b, c, d] = preferred.to_be_bytes();
+        let aborted = u8::from(partition.aborted.is_some());
+        out.buffer.extend_from_slice(&[aborted, a, b, c, d, 1, 0]);
+        return Ok(());
     }
     put_aborted(out, partition.aborted.as_deref())?;
     if out.version >= 11 {
         out.buffer.put_i32(preferred);
     }
-    out.records(partition.records)?;
+    out.records(std::mem::take(&mut partition.records))?;
     put_partition_tags(out, partition.current_leader);
     Ok(())
 }

@@ -7,7 +7,8 @@
 //! Invariant: `guard` validates input before it is decoded, so that memory use depends on the bytes
 //! received and never on a claimed length. No input can cause a panic.
 //!
-//! Requests go through `RequestHeader::parse` and `request::decode`. Responses go through
+//! Requests go through `RequestHeader::parse`, and then `request::decode` or the specialized
+//! `produce_request` and `fetch_request`, which validate as they decode. Responses go through
 //! `reply::encode` or the specialized `produce_reply`, `fetch_reply` and `metadata_reply`. The
 //! client side is in `client`.
 //! Start reading at `header`, then `request`.
@@ -38,6 +39,12 @@ pub mod obsolete;
 pub mod old_admin;
 pub mod old_produce;
 pub mod request;
+
+#[doc(hidden)]
+pub mod fetch_request;
+#[doc(hidden)]
+pub mod produce_request;
+mod reader;
 
 pub mod fetch_reply;
 pub mod metadata_reply;

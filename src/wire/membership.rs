@@ -78,7 +78,7 @@ fn read_subscription(metadata: &Bytes) -> Option<Vec<String>> {
 }
 
 // Decoded by hand, because `kafka-protocol` allocates for any claimed count and these bytes come
-// from another member. `tests/simulator/tests/wire_fuzz.rs` covers this.
+// from another member. `tests/simulator/tests/wire_fuzz` covers this.
 fn read_assignment(assignment: &Bytes) -> Option<(Vec<PartitionOf>, Option<Bytes>)> {
     let mut at = skip_version(assignment)?;
     let mut partitions = Vec::new();

@@ -3,7 +3,7 @@
 //! This is a hot path with small batches. The `kafka-protocol` encoder needs nested structs and
 //! traverses them twice.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::header::ReplyTo;
 use super::writer::Writer;
@@ -49,7 +49,20 @@ pub fn encode<'a, P>(
 where
     P: ExactSizeIterator<Item = PartitionReply<'a>>,
 {
-    let mut out = Writer::new(to, USUAL_BYTES);
+    encode_in(BytesMut::with_capacity(USUAL_BYTES), to, topics).map(BytesMut::freeze)
+}
+
+/// Like `encode`, in a buffer whose contents are discarded.
+#[inline]
+pub fn encode_in<'a, P>(
+    buffer: BytesMut,
+    to: ReplyTo,
+    topics: impl ExactSizeIterator<Item = TopicReply<'a, P>>,
+) -> Result<BytesMut, WireError>
+where
+    P: ExactSizeIterator<Item = PartitionReply<'a>>,
+{
+    let mut out = Writer::with_buffer(to, buffer);
     out.length(topics.len())?;
     for topic in topics {
         put_topic(&mut out, topic)?;
@@ -57,7 +70,9 @@ where
     // throttle_time_ms
     out.buffer.put_i32(0);
     out.no_tags();
-    reply::finish(out.buffer)
+    let frame_bytes = out.buffer.len();
+    reply::set_frame_length(&mut out.buffer, frame_bytes)?;
+    Ok(out.buffer)
 }
 
 fn put_topic<'a, P>(out: &mut Writer, topic: TopicReply<'a, P>) -> Result<(), WireError>
@@ -77,11 +92,10 @@ where
     Ok(())
 }
 
+#[inline]
 fn put_partition(out: &mut Writer, partition: PartitionReply<'_>) -> Result<(), WireError> {
-    out.buffer.put_i32(partition.index);
-    out.buffer.put_i16(partition.error.code());
-    out.buffer.put_i64(partition.base_offset);
-    out.buffer.put_i64(partition.log_append_time);
+    let numbers = [partition.base_offset, partition.log_append_time];
+    out.partition_head(partition.index, partition.error, numbers);
     if out.version >= 5 {
         out.buffer.put_i64(partition.log_start_offset);
     }

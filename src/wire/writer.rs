@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{ReplyTo, WireError, reply};
+use super::{ErrorCode, ReplyTo, WireError, reply};
 
 /// The size below which copying a record buffer is cheaper than sending it as a separate slice.
 pub(super) const COPY_BELOW_BYTES: usize = 4 << 10;
@@ -24,10 +24,19 @@ impl Writer {
     /// copied.
     #[inline]
     pub(super) fn new(to: ReplyTo, bytes: usize) -> Self {
+        Self::with_buffer(to, BytesMut::with_capacity(bytes))
+    }
+
+    /// Like `new`, in a buffer whose contents are discarded.
+    #[inline]
+    pub(super) fn with_buffer(to: ReplyTo, mut buffer: BytesMut) -> Self {
+        buffer.clear();
+        buffer.put_i32(0);
+        to.write_header(&mut buffer);
         Self {
             version: to.version,
             flexible: to.is_flexible(),
-            buffer: reply::begin(to, bytes),
+            buffer,
             shared: Vec::new(),
             shared_bytes: 0,
         }
@@ -49,6 +58,18 @@ impl Writer {
         Ok(())
     }
 
+    /// Writes the first four fields of a partition's result, with one check of the capacity.
+    #[inline(always)]
+    pub(super) fn partition_head(&mut self, index: i32, error: ErrorCode, numbers: [i64; 2]) {
+        let mut head = [0; 22];
+        let mut rest = head.as_mut_slice();
+        rest.put_i32(index);
+        rest.put_i16(error.code());
+        rest.put_i64(numbers[0]);
+        rest.put_i64(numbers[1]);
+        self.buffer.extend_from_slice(&head);
+    }
+
     /// Writes a nullable string.
     #[inline(always)]
     pub(super) fn text(&mut self, text: Option<&str>) -> Result<(), WireError> {
@@ -61,7 +82,9 @@ impl Writer {
             (None, true) => self.buffer.put_u8(0),
             (None, false) => self.buffer.put_i16(-1),
         }
-        self.buffer.put_slice(text.unwrap_or_default().as_bytes());
+        if let Some(text) = text {
+            self.buffer.put_slice(text.as_bytes());
+        }
         Ok(())
     }
 

@@ -102,6 +102,17 @@ pub struct CheckedBatch {
 }
 
 impl CheckedBatch {
+    /// Like `check_produced`, without a second reference to the records.
+    #[inline]
+    pub fn of_client(bytes: Bytes) -> Result<Self, BatchError> {
+        let (header, codec) = check_records(&bytes)?;
+        Ok(Self {
+            header,
+            codec,
+            bytes,
+        })
+    }
+
     /// Wraps a batch built by the broker, without the checks that apply to clients.
     pub fn of_broker(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
@@ -120,6 +131,10 @@ impl CheckedBatch {
 /// The caller checks what depends on the topic and request: `max.message.bytes`, timestamps, keys
 /// of compacted topics, producer state, and that zstd needs Produce 7 (KIP-110).
 pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
+    CheckedBatch::of_client(records.clone())
+}
+
+fn check_records(records: &[u8]) -> Result<(BatchHeader, Codec), BatchError> {
     if records.is_empty() {
         return Err(BatchError::Empty);
     }
@@ -141,11 +156,7 @@ pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
             found,
         });
     }
-    Ok(CheckedBatch {
-        header,
-        codec,
-        bytes: records.clone(),
-    })
+    Ok((header, codec))
 }
 
 /// Checks the magic byte first, since older formats have it at the same position but shorter

@@ -133,6 +133,54 @@ pub(super) fn nullable_text<'a>(at: &mut Cursor<'a>) -> Result<Option<&'a [u8]>,
     }
 }
 
+/// Reads a nullable string of a request body, without validating its encoding.
+#[inline(always)]
+pub(super) fn text_bytes<'a>(
+    at: &mut Cursor<'a>,
+    is_flexible: bool,
+) -> Result<Option<&'a [u8]>, GuardError> {
+    if !is_flexible {
+        return nullable_text(at);
+    }
+    match at.uvarint()?.checked_sub(1) {
+        Some(length) if length > TEXT_BYTES_MAX => Err(GuardError::TextTooLong),
+        Some(length) => Ok(Some(at.take(length as usize)?)),
+        None => Ok(None),
+    }
+}
+
+/// Reads the length of an array or a byte string, or `None` for null.
+#[inline(always)]
+pub(super) fn length(at: &mut Cursor<'_>, is_flexible: bool) -> Result<Option<usize>, GuardError> {
+    if is_flexible {
+        return Ok(at.uvarint()?.checked_sub(1).map(|length| length as usize));
+    }
+    match at.i32()? {
+        -1 => Ok(None),
+        length => usize::try_from(length)
+            .map(Some)
+            .map_err(|_| GuardError::NegativeLength),
+    }
+}
+
+/// Reads the tag of a tagged field, which must be higher than the one before.
+pub(super) fn next_tag(at: &mut Cursor<'_>, lowest_allowed: &mut u32) -> Result<u32, GuardError> {
+    let tag = at.uvarint()?;
+    if tag < *lowest_allowed {
+        return Err(GuardError::TagsOutOfOrder);
+    }
+    *lowest_allowed = tag.checked_add(1).ok_or(GuardError::TagMismatch)?;
+    Ok(tag)
+}
+
+/// Deducts `count` from the number of elements that a request may still have.
+#[inline]
+pub(super) fn count_elements(left: &mut u32, count: usize) -> Result<(), GuardError> {
+    let count = u32::try_from(count).map_err(|_| GuardError::TooManyElements)?;
+    *left = left.checked_sub(count).ok_or(GuardError::TooManyElements)?;
+    Ok(())
+}
+
 /// Validates and skips tagged fields, treating all as unknown.
 pub(super) fn skip_tags(at: &mut Cursor<'_>) -> Result<(), GuardError> {
     let mut walk = Walk {
@@ -180,14 +228,14 @@ impl Walk<'_> {
                 Ok(())
             }
             Kind::Text => self.text(field.nullable),
-            Kind::Bytes => match self.length()? {
+            Kind::Bytes => match length(&mut self.at, self.flexible)? {
                 Some(length) => {
                     self.at.take(length)?;
                     Ok(())
                 }
                 None => null(field.nullable),
             },
-            Kind::List(element) => match self.length()? {
+            Kind::List(element) => match length(&mut self.at, self.flexible)? {
                 Some(count) => self.list(element, count),
                 None => null(field.nullable),
             },
@@ -201,37 +249,10 @@ impl Walk<'_> {
     }
 
     fn text(&mut self, nullable: bool) -> Result<(), GuardError> {
-        let text = if self.flexible {
-            match self.at.uvarint()?.checked_sub(1) {
-                Some(length) if length > TEXT_BYTES_MAX => return Err(GuardError::TextTooLong),
-                Some(length) => Some(self.at.take(length as usize)?),
-                None => None,
-            }
-        } else {
-            nullable_text(&mut self.at)?
-        };
-        match text {
+        match text_bytes(&mut self.at, self.flexible)? {
             Some(text) if text.is_ascii() || std::str::from_utf8(text).is_ok() => Ok(()),
             Some(_) => Err(GuardError::InvalidUtf8),
             None => null(nullable),
-        }
-    }
-
-    /// Reads the length of an array or a byte string, or `None` for null.
-    #[inline]
-    fn length(&mut self) -> Result<Option<usize>, GuardError> {
-        if self.flexible {
-            return Ok(self
-                .at
-                .uvarint()?
-                .checked_sub(1)
-                .map(|length| length as usize));
-        }
-        match self.at.i32()? {
-            -1 => Ok(None),
-            length => usize::try_from(length)
-                .map(Some)
-                .map_err(|_| GuardError::NegativeLength),
         }
     }
 
@@ -240,11 +261,14 @@ impl Walk<'_> {
             return Err(GuardError::ArrayTooLong);
         }
         let is_replica_list = self.has_replica_lists && matches!(element, Element::Fixed(_));
-        self.count_elements(if is_replica_list {
-            count / REPLICAS_PER_ELEMENT
-        } else {
-            count
-        })?;
+        count_elements(
+            &mut self.elements_left,
+            if is_replica_list {
+                count / REPLICAS_PER_ELEMENT
+            } else {
+                count
+            },
+        )?;
         self.charge(count.saturating_mul(element.memory()))?;
         match element {
             Element::Fixed(size) => {
@@ -274,15 +298,11 @@ impl Walk<'_> {
 
     #[inline(never)]
     fn tagged_fields(&mut self, known: &[Field], count: u32) -> Result<(), GuardError> {
-        self.count_elements(count as usize)?;
+        count_elements(&mut self.elements_left, count as usize)?;
         let mut unknown_cost = FIRST_TAG_BYTES;
         let mut lowest_allowed = 0u32;
         for _ in 0..count {
-            let tag = self.at.uvarint()?;
-            if tag < lowest_allowed {
-                return Err(GuardError::TagsOutOfOrder);
-            }
-            lowest_allowed = tag.checked_add(1).ok_or(GuardError::TagMismatch)?;
+            let tag = next_tag(&mut self.at, &mut lowest_allowed)?;
             let size = self.at.uvarint()? as usize;
             match known.get(tag as usize) {
                 Some(field) => self.known_tag(field, size)?,
@@ -309,16 +329,6 @@ impl Walk<'_> {
         if self.at.remaining() != expected {
             return Err(GuardError::TagMismatch);
         }
-        Ok(())
-    }
-
-    fn count_elements(&mut self, count: usize) -> Result<(), GuardError> {
-        let count = u32::try_from(count).map_err(|_| GuardError::TooManyElements)?;
-        let left = self
-            .elements_left
-            .checked_sub(count)
-            .ok_or(GuardError::TooManyElements)?;
-        self.elements_left = left;
         Ok(())
     }
 

@@ -5,6 +5,8 @@
 //!
 //! `THALWEG_FUZZ_SEED` repeats a run, and `THALWEG_FUZZ_RUNS` sets the iterations per test.
 
+mod specialized;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::collections::BTreeSet;
