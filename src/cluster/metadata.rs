@@ -43,7 +43,8 @@ pub struct Metadata {
     /// The start times of some recent leader epochs, by the retention clock.
     pub(super) elections: Vec<(LeaderEpoch, WallMs)>,
     pub(super) topics: BTreeMap<Arc<str>, Arc<Topic>>,
-    names_by_id: BTreeMap<Uuid, Arc<str>>,
+    /// The keys are integers, which compare faster than the bytes of a `Uuid`.
+    names_by_id: BTreeMap<u128, Arc<str>>,
     /// Topic names that contain a period or an underscore, keyed by their form in metric names.
     collisions: BTreeMap<String, Arc<str>>,
     /// Partitions per shard.
@@ -211,7 +212,7 @@ impl Metadata {
         }
         self.next_stream = self.next_stream.max(topic.streams_end());
         if what == TopicChange::Deleted {
-            self.names_by_id.remove(&topic.id);
+            self.names_by_id.remove(&topic.id.as_u128());
             if let Some(key) = collision_key(&topic.name) {
                 self.collisions.remove(&key);
             }
@@ -221,7 +222,8 @@ impl Metadata {
             self.reset_isr_to_leader(topic);
         }
         self.topics.insert(topic.name.clone(), topic.clone());
-        self.names_by_id.insert(topic.id, topic.name.clone());
+        self.names_by_id
+            .insert(topic.id.as_u128(), topic.name.clone());
         if let Some(key) = collision_key(&topic.name) {
             self.collisions.insert(key, topic.name.clone());
         }
@@ -279,7 +281,7 @@ impl Metadata {
 
     #[inline]
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
-        self.topic(self.names_by_id.get(&id)?)
+        self.topic(self.names_by_id.get(&id.as_u128())?)
     }
 
     /// Returns another topic whose name collides with `name` in metric names, if there is one.
@@ -313,6 +315,7 @@ impl Metadata {
         self.topic(topic)?.partition(partition)
     }
 
+    #[inline]
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = (NodeId, &[ShardId])> + '_ {
         self.nodes.iter().map(|(node, shards)| (*node, &**shards))
     }

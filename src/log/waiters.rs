@@ -92,7 +92,9 @@ impl Waiters {
 
     /// Moves the woken fetches to `out`, each once.
     pub fn take_woken(&mut self, out: &mut Vec<FetchToken>) {
-        out.append(&mut self.woken);
+        if !self.woken.is_empty() {
+            out.append(&mut self.woken);
+        }
     }
 
     fn forget_from(&mut self, first_new: usize) {

@@ -1,6 +1,6 @@
-//! One-shot change notifications for fetch sessions.
+//! One-shot change notifications for fetch sessions and kept fetches.
 
-use std::collections::BTreeSet;
+use smallvec::SmallVec;
 
 use super::offset::WatchToken;
 use super::streams::{NumberMap, StreamMap};
@@ -13,16 +13,25 @@ use thalweg_journal::StreamId;
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     /// The watches of each stream; streams without any are left out.
-    by_stream: StreamMap<Vec<WatchToken>>,
-    by_token: NumberMap<WatchToken, BTreeSet<StreamId>>,
+    by_stream: StreamMap<SmallVec<[WatchToken; 4]>>,
+    by_token: NumberMap<WatchToken, StreamMap<()>>,
     /// Fired watches that the caller has not taken yet.
     changed: Vec<(WatchToken, StreamId)>,
+}
+
+#[cfg(feature = "testing")]
+impl crate::Partitions {
+    /// Returns the number of partitions that have a watch.
+    pub fn watched_count(&self) -> usize {
+        self.watches.by_stream.len()
+    }
 }
 
 impl Watches {
     /// Registers `token` for the next change of `stream`. Idempotent.
     pub fn watch(&mut self, token: WatchToken, stream: StreamId) {
-        if self.by_token.entry(token).or_default().insert(stream) {
+        let streams = self.by_token.entry(token).or_default();
+        if streams.insert(stream, ()).is_none() {
             self.by_stream.entry(stream).or_default().push(token);
         }
     }
@@ -31,7 +40,7 @@ impl Watches {
         let Some(streams) = self.by_token.get_mut(&token) else {
             return;
         };
-        if !streams.remove(&stream) {
+        if streams.remove(&stream).is_none() {
             return;
         }
         if streams.is_empty() {
@@ -47,7 +56,7 @@ impl Watches {
 
     /// Cancels all watches of a session.
     pub fn end_all(&mut self, token: WatchToken) {
-        for stream in self.by_token.remove(&token).unwrap_or_default() {
+        for stream in self.by_token.remove(&token).unwrap_or_default().into_keys() {
             if let Some(tokens) = self.by_stream.get_mut(&stream) {
                 tokens.retain(|other| *other != token);
                 if tokens.is_empty() {
@@ -75,7 +84,9 @@ impl Watches {
 
     /// Moves the fired watches to `out`.
     pub fn take_changed(&mut self, out: &mut Vec<(WatchToken, StreamId)>) {
-        out.append(&mut self.changed);
+        if !self.changed.is_empty() {
+            out.append(&mut self.changed);
+        }
     }
 }
 

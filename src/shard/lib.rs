@@ -16,7 +16,7 @@
 //!
 //! 1. `clients`: frames, reply order, back-pressure, timeouts.
 //! 2. `api`, one file per API: decodes and authorizes the request, and sends a `message` to each
-//!    shard that owns one of its partitions, including this one.
+//!    shard that owns one of its partitions.
 //! 3. `partitions`: appends to and reads from this shard's partitions.
 //! 4. `api` again: encodes the reply. `api::error` maps internal errors to Kafka's.
 //!

@@ -18,7 +18,7 @@ use thalweg_base::activity::Activity;
 use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
 use thalweg_base::{Now, Reading, ShardId, Span, Ticks};
 use thalweg_peers::MigratingPeer;
-use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
+use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, DetachedSocket, Event, Machine};
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
@@ -69,6 +69,7 @@ impl Machine for Shard {
         }
         self.turn.now = now;
         self.replicas.set_time(now.ticks);
+        self.turn.may_affect_storage |= !matches!(event, Event::Sent { .. });
         match event {
             Event::Started => self.started(),
             event if self.is_peer_event(&event) => self.peer_event(event),
@@ -94,10 +95,7 @@ impl Machine for Shard {
                 connection,
                 socket,
                 block,
-            } => {
-                let turn = &mut self.turn;
-                self.clients.detached(connection, socket, block, turn);
-            }
+            } => self.detached(connection, socket, block),
             Event::Attached { connection } => self.attached(connection),
             Event::Secured {
                 connection,
@@ -126,29 +124,12 @@ impl Machine for Shard {
 
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
         self.turn.now = now;
-        self.replicas.set_time(now.ticks);
-        self.settle();
-        self.deliver_local();
-        // By now the groups have the offsets that became durable with the markers.
-        for decided in std::mem::take(&mut self.replicas.decided) {
-            self.coordinators.groups.on_txn_marker(decided);
+        // Each response to a client that waits for it causes a turn with nothing but `Sent`.
+        if std::mem::take(&mut self.turn.may_affect_storage) || self.lifecycle.stopping.is_some() {
+            self.end_full_turn(now, actions);
+        } else {
+            self.end_turn_of_clients(actions);
         }
-        if self.lifecycle.stopping.is_some() {
-            self.continue_stop(actions);
-            self.deliver_local();
-        }
-        let is_busy = self.requests.calls.is_busy();
-        self.clients.end_turn(is_busy, &mut self.turn, actions);
-        self.replicas.end_turn(now, &mut actions.disk);
-        if self.cluster.is_some() {
-            // Sends the write group that was just sealed in parallel with the local write.
-            self.replicate();
-            self.deliver_local();
-            if let Some(cluster) = &mut self.cluster {
-                cluster.end_turn(actions);
-            }
-        }
-        self.lifecycle.finish_stop(&self.replicas);
         self.turn.end(actions);
         self.clients.listeners.end_turn(actions);
         actions.ask_clock |= std::mem::take(&mut self.replicas.retention.must_query_kernel);
@@ -224,6 +205,7 @@ impl Shard {
     }
 
     fn peer_event(&mut self, event: Event<Message>) {
+        self.turn.may_affect_storage = true;
         let now = self.turn.now.ticks;
         let Some(cluster) = &mut self.cluster else {
             return;
@@ -312,8 +294,15 @@ impl Shard {
         }
     }
 
+    /// Sends a connection to another shard. Its kept fetch belongs to this one.
+    fn detached(&mut self, id: ConnectionId, socket: DetachedSocket, block: Option<Block>) {
+        self.end_kept_fetch(id);
+        self.clients.detached(id, socket, block, &mut self.turn);
+    }
+
     fn closed(&mut self, connection: ConnectionId, _reason: CloseReason) {
         self.end_fetches_of(connection);
+        self.end_kept_fetch(connection);
         self.end_share_sessions_of(connection);
         self.requests.forget_amendments(connection);
         self.drop_held_request(connection);
@@ -384,6 +373,10 @@ impl Shard {
                 Timer::StopDeadline => self.stop_deadline(),
             }
         }
+        let calls = &self.requests.calls;
+        self.turn
+            .timers
+            .drop_fetch_deadlines(|token| !calls.is_open(token));
         self.resume_paused_fetches();
         self.continue_long_work();
         self.clients.budget.keep_half();
@@ -395,6 +388,43 @@ impl Shard {
                 self.read_requests(id);
                 self.clients.connections.touch(id);
             }
+        }
+    }
+
+    /// Settles the partitions, and then hands the work of clients, journal and peers to the driver.
+    #[inline]
+    fn end_full_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
+        self.replicas.set_time(now.ticks);
+        self.settle();
+        self.deliver_local();
+        // By now the groups have the offsets that became durable with the markers.
+        if !self.replicas.decided.is_empty() {
+            for decided in std::mem::take(&mut self.replicas.decided) {
+                self.coordinators.groups.on_txn_marker(decided);
+            }
+        }
+        if self.lifecycle.stopping.is_some() {
+            self.continue_stop(actions);
+            self.deliver_local();
+        }
+        self.end_turn_of_clients(actions);
+        self.replicas.end_turn(now, &mut actions.disk);
+        if self.cluster.is_some() {
+            // Sends the write group that was just sealed in parallel with the local write.
+            self.replicate();
+            self.deliver_local();
+            if let Some(cluster) = &mut self.cluster {
+                cluster.end_turn(actions);
+            }
+        }
+        self.lifecycle.finish_stop(&self.replicas);
+    }
+
+    #[inline]
+    fn end_turn_of_clients(&mut self, actions: &mut Actions<Message>) {
+        let is_busy = self.requests.calls.is_busy();
+        if self.clients.connections.has_work() {
+            self.clients.end_turn(is_busy, &mut self.turn, actions);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Messages between the shards of one process.
 //!
 //! A request carries a token of its sender, and the reply repeats it. A shard sends the same
-//! messages to itself, so there is one code path. Messages of one sender arrive in order, so
-//! batches of one connection are appended to a partition in the order in which they were received.
+//! messages to itself, except for clients' batches, which it appends at once. Messages of one
+//! sender arrive in order, so a connection's batches are appended to a partition in that order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::config::address::Listener;
 pub use crate::connection::client_identity::{ClientIdentity, ClientUpdate, Observation};
-pub use crate::connection::context::{LoginReply, RequestContext};
+pub use crate::connection::context::{Decoded, LoginReply, RequestContext};
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 pub use crate::peer_protocol::request::RelayMessage;
@@ -30,7 +30,7 @@ use thalweg_peers::{LinkMessage, MigratingPeer};
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
 use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
-use thalweg_wire::{Request, StrBytes, WireError};
+use thalweg_wire::{StrBytes, WireError};
 
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
@@ -416,7 +416,7 @@ pub struct ShardFetch {
     pub bytes_max: ByteCount,
     /// If set, a fetch with too little data and no error waits for more, and then gets `Woken`.
     pub wait: Option<Wait>,
-    /// The fetch session that watches all parts from now on.
+    /// The fetch session or kept fetch that watches all parts from now on.
     pub watch: Option<i32>,
     /// Whether the consumer is in this node's rack, and so may read from followers (KIP-392).
     pub is_in_rack: bool,
@@ -548,7 +548,7 @@ pub enum OffloadResult {
     Request {
         client_id: Option<StrBytes>,
         /// The decoded request, or `None` if the decoder panicked.
-        decoded: Option<Result<Request, WireError>>,
+        decoded: Option<Result<Decoded, WireError>>,
     },
     Reply(Result<Vec<Bytes>, WireError>),
     Batches(Conversions),

@@ -97,7 +97,9 @@ impl Shard {
             }
             Message::Woken { token } => self.on_fetch_woken(from, token),
             Message::Unwatch { token } => self.replicas.unwatch(from, token),
-            Message::Changed { session, streams } => self.session_changed(from, session, streams),
+            Message::Changed { session, streams } => {
+                self.on_streams_changed(from, session, &streams)
+            }
             Message::EndWatch { session, stream } => self.replicas.end_watch(from, session, stream),
             Message::Query { token, ask } => self.replicas.query(from, token, ask, &mut self.turn),
             Message::Queried { token, parts } if token.owner() == TokenOwner::SharePartitions => {

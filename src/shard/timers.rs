@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use thalweg_base::Ticks;
+use thalweg_base::limits::TURN_REQUESTS_MAX;
 use thalweg_runtime::ConnectionId;
 
 /// Correlates a message to another shard with its reply. Unique per sending shard while the process
@@ -122,6 +123,19 @@ impl Timers {
             return None;
         }
         self.heap.pop().map(|Reverse((_, timer))| timer)
+    }
+
+    /// Removes the next timers while they belong to completed fetches. A consumer that tails leaves
+    /// one behind for each response, and each would wake the core.
+    pub fn drop_fetch_deadlines(&mut self, is_completed: impl Fn(Token) -> bool) {
+        for _ in 0..TURN_REQUESTS_MAX {
+            match self.heap.peek() {
+                Some(Reverse((_, Timer::FetchDeadline(token)))) if is_completed(*token) => {
+                    self.heap.pop()
+                }
+                _ => return,
+            };
+        }
     }
 
     /// Returns when a timer of this kind is due.

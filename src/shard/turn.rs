@@ -37,6 +37,8 @@ pub struct Turn {
     pub logins: Vec<Errand<Message>>,
     /// The pauses of the process, which show as gaps between events.
     pub pauses: Pauses,
+    /// Whether this turn has had an event other than the completion of a send to a client.
+    pub may_affect_storage: bool,
     last_token: u64,
 }
 
@@ -80,6 +82,7 @@ impl Turn {
             chores: Vec::new(),
             logins: Vec::new(),
             pauses: Pauses::default(),
+            may_affect_storage: false,
             last_token: first_token(now),
         }
     }
@@ -141,7 +144,9 @@ impl Turn {
     /// Hands the messages to other shards, and the work for other threads, to the driver.
     #[inline]
     pub(crate) fn end(&mut self, actions: &mut Actions<Message>) {
-        actions.mesh.append(&mut self.mesh_outbox);
+        if !self.mesh_outbox.is_empty() {
+            actions.mesh.append(&mut self.mesh_outbox);
+        }
         // Other threads rarely get work, and this runs in every turn.
         if self.errands.is_empty() && self.chores.is_empty() && self.logins.is_empty() {
             return;

@@ -134,6 +134,7 @@ pub struct Calls {
 }
 
 impl Calls {
+    #[inline(always)] // The kind of call is then known, and most of this falls away.
     pub fn open(&mut self, token: Token, call: Call) {
         self.brief += usize::from(call.is_brief());
         let (fetched, queried) = call.parts();
@@ -172,6 +173,10 @@ impl Calls {
         };
         turn.send(ShardId::ZERO, message);
         token
+    }
+
+    pub fn is_open(&self, token: Token) -> bool {
+        self.open.contains_key(&token)
     }
 
     pub fn get_mut(&mut self, token: Token) -> Option<&mut Call> {

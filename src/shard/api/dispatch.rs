@@ -7,25 +7,21 @@ use crate::view::BrokerView;
 use thalweg_wire::reply::Encodable;
 use thalweg_wire::{Request, StrBytes};
 
-use super::authorize::RefusedTopics;
 use super::security::{quotas, tokens, users};
 use super::{configs, metadata};
 
 impl Shard {
-    /// Passes an authorized request to its handler. `refused` applies only to Produce.
+    /// Passes an authorized request to its handler.
     #[deny(clippy::wildcard_enum_match_arm)]
     #[deny(clippy::match_wildcard_for_single_variants)]
-    #[inline(always)] // A call would copy the request, which has over 250 bytes.
     pub(super) fn dispatch(
         &mut self,
         context: RequestContext,
         request: Request,
         client_id: Option<StrBytes>,
-        refused: RefusedTopics,
     ) {
         match request {
-            Request::Produce(it) => self.produce(context, it, refused),
-            Request::Fetch(it) => self.fetch(context, it),
+            Request::Produce(_) | Request::Fetch(_) => unreachable!("they have their own decoders"),
             Request::ListOffsets(it) => self.list_offsets(context, it),
             Request::OffsetForLeaderEpoch(it) => self.offset_for_leader_epoch(context, it),
             Request::DeleteRecords(it) => self.delete_records(context, it),

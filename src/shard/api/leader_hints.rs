@@ -35,6 +35,7 @@ impl Shard {
             return self.requests.refusals.push((until, call));
         }
         self.reply_to_produce(&call);
+        self.requests.spare_produces.put(call);
     }
 
     /// Returns true if a rejected partition's new leader may not know of its election yet.
@@ -42,10 +43,11 @@ impl Shard {
         let Some(cluster) = &self.cluster else {
             return false;
         };
-        let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
-        refused.any(|part| {
-            let (name, id) = &call.topics[part.topic];
-            let location = self.metadata.locate(name, *id, part.index);
+        let parts = call.parts.iter().zip(&call.request.partitions);
+        let mut refused = parts.filter(|(part, _)| part.is_led_elsewhere());
+        refused.any(|(_, partition)| {
+            let (name, id) = call.request.topic(partition.topic);
+            let location = self.metadata.locate(name, id, partition.index);
             let set = location.and_then(|it| it.set);
             set.is_some_and(|set| cluster.replicator.awaits_leader(set))
         })

@@ -60,6 +60,7 @@ impl MetadataCopy {
     }
 
     /// Finds a partition of a topic, and fails unless this node is its leader.
+    #[inline]
     pub fn led_partition(&self, topic: &Topic, index: i32) -> Result<PartitionLocation, ApiError> {
         let location = self.find_partition(topic, index)?;
         if self.is_led_here(location) {

@@ -14,7 +14,7 @@
 //! `wire::guard::layouts`, which validates frames before they are decoded; a file here; a rule in
 //! `authorize`; and an arm in `dispatch`. Listing it in `ApiSet::ENGINE` enables it. Record
 //! its frames with `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`,
-//! `tests/simulator/tests/wire_fuzz.rs` and `tests/hostile/mutated.rs`.
+//! `tests/simulator/tests/wire_fuzz` and `tests/hostile/mutated.rs`.
 
 pub mod calls;
 pub mod fetch;
@@ -50,7 +50,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use crate::api::authorize::{Amendment, RefusedTopics, Visibility};
+use crate::api::authorize::{Amendment, Visibility};
 use crate::clients::Clients;
 use crate::connection::slots::Slot;
 use crate::machine::Shard;
@@ -60,6 +60,7 @@ use thalweg_base::ShardId;
 use thalweg_base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
 use thalweg_base::stages::Stage;
 use thalweg_runtime::ConnectionId;
+use thalweg_wire::guard::GuardError;
 use thalweg_wire::obsolete::ObsoleteRequest;
 use thalweg_wire::{
     ApiKey, Request, RequestHeader, StrBytes, WireError, later, old_admin, old_produce, reply,
@@ -86,19 +87,9 @@ impl Shard {
         client_version: Option<i16>,
     ) {
         let bytes = frame.len();
-        let mut request = None;
-        // `wire` denies panics by lint, but the crate that it uses does not, and no input may end
-        // the process.
-        let decoded = catch_unwind(AssertUnwindSafe(|| decode(&mut frame, &mut request)));
-        let header = match decoded {
-            Ok(Ok(header)) => header,
-            Ok(Err(error)) => return self.on_decode_error(id, error, &frame),
-            Err(_) => {
-                return self
-                    .clients
-                    .connections
-                    .refuse(id, &DECODER_PANICKED, false);
-            }
+        let header = match RequestHeader::parse(&mut frame) {
+            Ok(header) => header,
+            Err(error) => return self.on_decode_error(id, error, &frame),
         };
         if !self.requests.apis.contains(header.api) {
             let why = format!("{:?} requests are not supported", header.api);
@@ -120,11 +111,39 @@ impl Shard {
         let client_id = header.client_id.as_ref();
         self.clients.note_client(context, client_id, &mut self.turn);
         (self.clients).begin_timing(&context, header.client_id.as_deref());
-        match request {
-            Some(request) if is_produce_or_fetch(header.api) => {
-                self.handle_request(context, request, header.client_id);
-            }
-            request => self.start_or_hold(context, header, frame, request),
+        match header.api {
+            ApiKey::Produce => self.decode_produce(context, &header, frame),
+            ApiKey::Fetch => self.decode_fetch(context, &header, frame),
+            _ => self.decode_other(context, header, frame),
+        }
+    }
+
+    /// Decodes and starts a request other than Produce and Fetch, which have their own decoders.
+    #[inline(never)]
+    fn decode_other(&mut self, context: RequestContext, header: RequestHeader, body: Bytes) {
+        // `wire` denies panics by lint, but the crate that it uses does not, and no input may end
+        // the process.
+        let decode = || request::decode_short(&header, body.clone(), ELEMENTS_PER_TURN_MAX);
+        match catch_unwind(AssertUnwindSafe(decode)) {
+            Ok(Ok(request)) => self.start_or_hold(context, header, body, request),
+            Ok(Err(error)) => self.clients.refuse_undecoded(context, &error),
+            Err(_) => self.clients.refuse_undecoded(context, &DECODER_PANICKED),
+        }
+    }
+
+    /// Handles a Produce or Fetch request that is malformed, or too large to decode in one turn.
+    #[cold]
+    fn offload_or_refuse(
+        &mut self,
+        context: RequestContext,
+        header: &RequestHeader,
+        body: Bytes,
+        error: WireError,
+    ) {
+        if error == WireError::Malformed(GuardError::TooManyElements) {
+            self.start_or_hold(context, header.clone(), body, None);
+        } else {
+            self.clients.refuse_undecoded(context, &error);
         }
     }
 
@@ -136,26 +155,13 @@ impl Shard {
         client_id: Option<StrBytes>,
     ) {
         context.timeout_ms = deadlines::timeout_ms_of(&request);
-        let mut refused = RefusedTopics::default();
-        let security = &self.config.security;
-        if security.authorizer.is_some() || security.audit.is_some() {
-            match self.authorize(context, &mut request) {
-                Some(topics) => refused = topics,
-                None => return,
-            }
+        if self.authorize(context, &mut request) {
+            self.charge_request(context, client_id.as_deref());
+            self.dispatch(context, request, client_id);
         }
-        // Like replication, the mirror is exempt: it copies the source's default quotas.
-        let is_exempt = || {
-            let is_mirror = produce::mirror::is_mirror_append;
-            matches!(&request, Request::Produce(it) if is_mirror(it)) && refused.is_empty()
-        };
-        if !self.metadata.access().quotas.is_empty() && !is_exempt() {
-            self.charge_request(context, client_id.as_deref().unwrap_or_default());
-        }
-        self.dispatch(context, request, client_id, refused);
     }
 
-    /// Handles a frame that cannot be decoded. Unknown ApiVersions versions get a reply (KIP-511),
+    /// Handles a header that cannot be parsed. Unknown ApiVersions versions get a reply (KIP-511),
     /// as do Produce versions advertised only for old clients, and requests of old admin tools. Any
     /// other frame closes the connection.
     fn on_decode_error(&mut self, id: ConnectionId, error: WireError, frame: &Bytes) {
@@ -247,10 +253,7 @@ impl Shard {
         };
         match frame {
             Ok(pieces) => {
-                let bytes = pieces.iter().map(Bytes::len).sum();
-                let took = self.turn.now.ticks.since(context.since);
-                self.requests.metrics.reply(context.to.api, took, bytes);
-                (self.clients).enter_stage(&context, Stage::EarlierResponses, self.turn.now.ticks);
+                self.count_reply(&context, pieces.iter().map(Bytes::len).sum());
                 self.clients
                     .connections
                     .reply(context.connection, slot, pieces);
@@ -263,6 +266,14 @@ impl Shard {
                     .refuse(context.connection, &why, true);
             }
         }
+    }
+
+    /// Records that a reply of this size is ready.
+    #[inline]
+    fn count_reply(&mut self, context: &RequestContext, bytes: usize) {
+        let now = self.turn.now.ticks;
+        (self.requests.metrics).reply(context.to.api, now.since(context.since), bytes);
+        (self.clients).enter_stage(context, Stage::EarlierResponses, now);
     }
 
     /// Applies to an encoded reply what authorization and quotas require.
@@ -334,13 +345,4 @@ fn has_large_response(api: ApiKey) -> bool {
             | ApiKey::ListGroups
             | ApiKey::OffsetFetch
     )
-}
-
-/// Consumes the frame's header, and decodes the body into `request` unless it is too large for one
-/// turn. A returned `Request` would be copied twice more, and it has over 250 bytes.
-#[inline]
-fn decode(frame: &mut Bytes, request: &mut Option<Request>) -> Result<RequestHeader, WireError> {
-    let header = RequestHeader::parse(frame)?;
-    *request = request::decode_short(&header, frame.clone(), ELEMENTS_PER_TURN_MAX)?;
-    Ok(header)
 }

@@ -9,9 +9,12 @@ use bytes::Bytes;
 
 use crate::clients::Clients;
 use crate::machine::Shard;
-use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
+use crate::message::{Decoded, Message, OffloadResult, Offloaded, RequestContext};
 use thalweg_runtime::Errand;
-use thalweg_wire::{RequestHeader, request};
+use thalweg_wire::fetch_request::FetchBody;
+use thalweg_wire::guard::ELEMENTS_MAX;
+use thalweg_wire::produce_request::ProduceBody;
+use thalweg_wire::{ApiKey, RequestHeader, WireError, request};
 
 use super::{DECODER_PANICKED, has_large_response};
 
@@ -25,7 +28,7 @@ impl Shard {
     ) {
         self.clients.hold_decoding(context.connection);
         self.offload(context, context.bytes, move || {
-            let decode = AssertUnwindSafe(|| request::decode(&header, body));
+            let decode = AssertUnwindSafe(|| decode(&header, body));
             OffloadResult::Request {
                 decoded: catch_unwind(decode).ok(),
                 client_id: header.client_id,
@@ -66,9 +69,19 @@ impl Shard {
                     self.clients.resume_decoding(context.connection);
                 }
                 match decoded {
-                    Some(Ok(request)) => self.handle_request(context, request, client_id),
-                    Some(Err(error)) => self.clients.refuse_offloaded(context, &error),
-                    None => self.clients.refuse_offloaded(context, &DECODER_PANICKED),
+                    Some(Ok(Decoded::Produce(request))) => {
+                        let mut call = self.new_produce_call(context);
+                        call.request = request;
+                        self.produce(call, client_id.as_deref());
+                    }
+                    Some(Ok(Decoded::Fetch(request))) => {
+                        self.fetch(context, request, client_id.as_deref())
+                    }
+                    Some(Ok(Decoded::Other(request))) => {
+                        self.handle_request(context, *request, client_id)
+                    }
+                    Some(Err(error)) => self.clients.refuse_undecoded(context, &error),
+                    None => self.clients.refuse_undecoded(context, &DECODER_PANICKED),
                 }
             }
         }
@@ -77,7 +90,11 @@ impl Shard {
 
 impl Clients {
     /// Closes the connection once the requests before this one are answered.
-    fn refuse_offloaded(&mut self, context: RequestContext, why: &dyn std::fmt::Display) {
+    pub(super) fn refuse_undecoded(
+        &mut self,
+        context: RequestContext,
+        why: &dyn std::fmt::Display,
+    ) {
         let connection = self.connections.get_mut(context.connection);
         if let Some((connection, slot)) = connection.zip(context.slot) {
             connection.slots.fill(slot, Vec::new());
@@ -86,4 +103,16 @@ impl Clients {
         // A connection that is already closing must also notice that no reply is pending.
         self.connections.touch(context.connection);
     }
+}
+
+fn decode(header: &RequestHeader, body: Bytes) -> Result<Decoded, WireError> {
+    Ok(match header.api {
+        ApiKey::Produce => {
+            let mut request = ProduceBody::default();
+            request.decode(header, body, ELEMENTS_MAX)?;
+            Decoded::Produce(request)
+        }
+        ApiKey::Fetch => Decoded::Fetch(FetchBody::decode(header, &body, ELEMENTS_MAX)?),
+        _ => Decoded::Other(Box::new(request::decode(header, body)?)),
+    })
 }

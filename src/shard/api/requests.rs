@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use crate::clients::Clients;
 use crate::config::Defaults;
 use crate::connection::slots::Slot;
@@ -19,6 +21,7 @@ use thalweg_wire::ApiSet;
 
 use super::authorize::Amendment;
 use super::calls::Calls;
+use super::fetch::kept::KeptFetches;
 use super::fetch::redirects::Redirects;
 use super::fetch::sessions::Sessions;
 use super::init_producer_id::ProducerIds;
@@ -26,8 +29,9 @@ use super::large_responses::LargeResponses;
 use super::long_work::LongWork;
 use super::metadata::cache::MetadataCache;
 use super::metadata::held::HeldMetadata;
-use super::produce::call::ProduceCall;
+use super::produce::call::{ProduceCall, SpareCalls};
 use super::produce::conversions::WaitingConversions;
+use super::produce::slice::Slice;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -36,6 +40,12 @@ pub struct Requests {
     pub calls: Calls,
     /// Fetch sessions (KIP-227) that were created on this shard.
     pub sessions: Sessions,
+    /// The partitions of sessionless fetches, which take the memory that sessions leave.
+    pub kept: KeptFetches,
+    pub spare_produces: SpareCalls,
+    /// The lists and the buffer in which each Produce request is grouped and answered.
+    pub produce_slice: Slice,
+    pub produce_reply: BytesMut,
     /// Consumers that were sent to a follower (KIP-392).
     pub redirects: Redirects,
     /// Sliced work that takes more than one turn.
@@ -73,6 +83,10 @@ impl Requests {
             apis: ApiSet::ENGINE,
             calls: Calls::default(),
             sessions,
+            kept: KeptFetches::default(),
+            spare_produces: SpareCalls::default(),
+            produce_slice: Slice::default(),
+            produce_reply: BytesMut::new(),
             redirects: Redirects::default(),
             long: LongWork::default(),
             large: LargeResponses::default(),

@@ -3,6 +3,8 @@
 //! Events only change state. The actions for the driver are collected and handed over at the end of
 //! the turn, so that all replies of a turn to one connection leave in one send.
 
+mod end_turn;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use super::open_connection::OpenConnection;
@@ -12,16 +14,16 @@ use crate::connection::request_memory::RequestMemory;
 use crate::connection::slots::Slot;
 use crate::connection::stage_stats::StageStats;
 use crate::connection::timings::Timings;
-use crate::connection::{Connection, Lingering, QuotaKey, Timeout};
-use crate::message::{Message, MigratingConnection};
+use crate::connection::{Connection, QuotaKey, Timeout};
+use crate::message::MigratingConnection;
 use crate::timers::{Timer, Timers};
 use crate::workarounds::Workaround;
 use thalweg_base::limits::{
-    CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX, LINGER_WAIT,
+    CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX,
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
 use thalweg_base::{IdMap, LogThrottle, Span, Ticks, limits};
-use thalweg_runtime::{Actions, ConnectionId, DetachedSocket, Secure};
+use thalweg_runtime::{ConnectionId, DetachedSocket, Secure};
 
 use super::reply_memory::{ReplyMemory, Sending};
 
@@ -163,6 +165,16 @@ impl Connections {
         if let Some(connection) = self.map.get_mut(&id) {
             let pieces = (self.reply_memory).reserve_response(pieces, &mut connection.unsent);
             connection.slots.fill(slot, pieces);
+            touch(&mut self.touched, id, connection);
+        }
+    }
+
+    /// Like `reply`, for a small reply, which is copied to the buffer of the turn's other replies.
+    #[inline]
+    pub fn reply_with_copy(&mut self, id: ConnectionId, slot: Slot, frame: &[u8]) {
+        if let Some(connection) = self.map.get_mut(&id) {
+            connection.unsent.grow(frame.len());
+            connection.slots.fill_with_copy(slot, frame);
             touch(&mut self.touched, id, connection);
         }
     }
@@ -457,7 +469,7 @@ impl Connections {
         }
     }
 
-    /// Touches all connections, at shutdown or when shard-wide back-pressure ends.
+    /// Touches all connections, at shutdown.
     pub fn touch_all(&mut self) {
         self.ids().into_iter().for_each(|id| self.touch(id));
     }
@@ -492,86 +504,6 @@ impl Connections {
         let mut ids: Vec<ConnectionId> = self.map.keys().copied().collect();
         ids.sort_unstable();
         ids
-    }
-
-    /// Hands the turn's sends and closes to the driver. Returns the connections that may need a
-    /// receive, in a list that `reuse` takes back.
-    pub fn end_turn(
-        &mut self,
-        now: Ticks,
-        timers: &mut Timers,
-        actions: &mut Actions<Message>,
-    ) -> Vec<ConnectionId> {
-        while let Some(id) = self.request_memory.take_resumed() {
-            self.touch(id);
-        }
-        let touched = std::mem::take(&mut self.touched);
-        for &id in &touched {
-            self.send_ready(id, now, timers, actions);
-        }
-        // Connections rarely begin or end, and this runs in every turn.
-        let has_ended = !self.closes.is_empty() || !self.resets.is_empty();
-        if !has_ended && self.secures.is_empty() && self.to_attach.is_empty() {
-            return touched;
-        }
-        actions.secure.append(&mut self.secures);
-        actions.close.append(&mut self.closes);
-        actions.reset.append(&mut self.resets);
-        actions.attach.append(&mut self.to_attach);
-        touched
-    }
-
-    /// Takes back the list from `end_turn` to reuse its allocation.
-    pub fn reuse(&mut self, mut touched: Vec<ConnectionId>) {
-        touched.clear();
-        // Keep the connections that were touched in the meantime.
-        touched.append(&mut self.touched);
-        self.touched = touched;
-    }
-
-    fn send_ready(
-        &mut self,
-        id: ConnectionId,
-        now: Ticks,
-        timers: &mut Timers,
-        actions: &mut Actions<Message>,
-    ) {
-        let Some(connection) = self.get_mut(id) else {
-            return;
-        };
-        connection.touched = false;
-        if connection.closing {
-            return;
-        }
-        // There is usually at most one reply, whose vector is reused for the send.
-        let mut pieces = connection.slots.take_ready().unwrap_or_default();
-        while let Some(reply) = connection.slots.take_ready() {
-            pieces.extend(reply);
-        }
-        if !pieces.is_empty() {
-            connection.outbound.send(id, pieces, now, &mut actions.send);
-            if let Some(timings) = &mut connection.timings {
-                let sends = connection.outbound.in_flight();
-                timings.on_sending(connection.slots.oldest(), sends, now);
-            }
-        }
-        let over = connection.draining || connection.eof && !connection.inbound.has_whole_frame();
-        if !over || connection.in_flight() > 0 || connection.lingering.is_some() {
-            return;
-        }
-        if connection.rejected && !connection.eof && !connection.access.is_securing() {
-            // While replies are queued the timeout of a stalled send applies, not this shorter one.
-            if !connection.outbound.is_empty() {
-                return;
-            }
-            let bytes = 0;
-            connection.inbound.clear();
-            connection.lingering = Some(Lingering { since: now, bytes });
-            actions.finish.push(id);
-            timers.set(now + LINGER_WAIT, Timer::Connection(id));
-        } else {
-            self.close(id, now);
-        }
     }
 }
 

@@ -70,9 +70,8 @@ pub struct Clients {
     pool: BlockPool,
     pub budget: Budget,
     received_bytes: u64,
-    /// Connections were not read because too many calls were in flight; they resume when there are
-    /// fewer.
-    backpressure: bool,
+    /// The connections that are not read because too many calls are in flight.
+    paused: BTreeSet<ConnectionId>,
     /// `Timer::Memory` is set.
     memory_watched: bool,
     /// Whether the shard is shutting down, so that connections are no longer accepted or migrated.
@@ -99,7 +98,7 @@ impl Clients {
             pool,
             budget: Budget::default(),
             received_bytes: 0,
-            backpressure: false,
+            paused: BTreeSet::new(),
             memory_watched: false,
             is_stopping: false,
         }
@@ -134,6 +133,7 @@ impl Clients {
 
     pub fn closed(&mut self, id: ConnectionId, turn: &mut Turn) {
         self.unauthenticated.remove(&id);
+        self.paused.remove(&id);
         self.login_memory.set(id, 0);
         if let Some((stats, timings)) = self.connections.timed(id) {
             stats.on_closed(timings, turn.now.ticks);

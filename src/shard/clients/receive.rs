@@ -116,10 +116,13 @@ impl Clients {
 
     /// Returns a connection's next complete frame, within its budget for this turn. `is_busy` means
     /// that the shard has too many calls in flight.
+    #[inline]
     pub fn next_frame(&mut self, id: ConnectionId, is_busy: bool, now: Ticks) -> Option<Frame> {
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());
         let connection = self.connections.open_mut(id)?;
-        self.backpressure |= is_busy;
+        if is_busy {
+            self.paused.insert(id);
+        }
         match may_decode(connection, turn, is_busy) {
             Decode::Now if !is_full => {}
             Decode::Now | Decode::NextTurn => {
@@ -152,8 +155,11 @@ impl Clients {
 
     /// Resumes the connections that were paused because too many calls were in flight.
     pub fn end_backpressure(&mut self) {
-        if std::mem::take(&mut self.backpressure) {
-            self.connections.touch_all();
+        if self.paused.is_empty() {
+            return;
+        }
+        for id in std::mem::take(&mut self.paused) {
+            self.connections.touch(id);
         }
     }
 
@@ -186,10 +192,12 @@ impl Clients {
         turn: &mut Turn,
         actions: &mut Actions<Message>,
     ) {
-        self.backpressure |= is_busy;
         let Some(connection) = self.connections.open_mut(id) else {
             return;
         };
+        if is_busy {
+            self.paused.insert(id);
+        }
         if connection.receiving || connection.access.is_securing() {
             return;
         }

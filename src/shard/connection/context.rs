@@ -1,9 +1,19 @@
-//! What a request's response needs to know about it.
+//! A decoded request, and what its response needs to know about it.
 
 use super::slots::Slot;
 use thalweg_base::Ticks;
 use thalweg_runtime::ConnectionId;
-use thalweg_wire::ReplyTo;
+use thalweg_wire::fetch_request::FetchBody;
+use thalweg_wire::produce_request::ProduceBody;
+use thalweg_wire::{ReplyTo, Request};
+
+/// A request that another thread has decoded.
+#[derive(Debug)]
+pub enum Decoded {
+    Produce(ProduceBody),
+    Fetch(FetchBody),
+    Other(Box<Request>),
+}
 
 /// The routing and encoding information for the response to a client request.
 #[derive(Clone, Copy, Debug)]

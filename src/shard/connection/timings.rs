@@ -137,13 +137,12 @@ impl Timings {
         self.in_flight.remove(index).map(|(_, timing)| timing)
     }
 
+    #[inline(always)]
     fn index_of(&self, slot: Slot) -> Option<usize> {
-        // Most lookups are for the request that was just decoded, or for the oldest.
-        if self.in_flight.back()?.0 == slot {
-            return Some(self.in_flight.len() - 1);
-        }
-        if self.in_flight.front()?.0 == slot {
-            return Some(0);
+        // The slots are consecutive, unless requests of other APIs lie between them.
+        let index = slot.distance_from(self.in_flight.front()?.0);
+        if self.in_flight.get(index).is_some_and(|it| it.0 == slot) {
+            return Some(index);
         }
         self.in_flight.binary_search_by_key(&slot, |it| it.0).ok()
     }

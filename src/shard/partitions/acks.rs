@@ -96,6 +96,7 @@ impl Acks {
         self.open_with(to, token, Parts::Queried(Vec::with_capacity(parts)), until)
     }
 
+    #[inline(always)]
     fn open_with(
         &mut self,
         requester: ShardId,
@@ -126,6 +127,7 @@ impl Acks {
 
     /// Adds an append result. If `waits`, the batch is staged under `next_token` and not durable
     /// yet.
+    #[inline(always)]
     pub fn add(
         &mut self,
         id: ReplyId,

@@ -75,7 +75,11 @@ impl AppendTimes {
     }
 
     /// Notes the batches that the journal has sealed. Runs at the end of a turn.
+    #[inline]
     pub fn note_sealed(&mut self, journal: &Journal, now: Ticks) {
+        if self.batches.is_empty() {
+            return;
+        }
         let sealed = journal.sealed();
         self.unsealed = self.advance(
             self.unsealed,
@@ -85,7 +89,11 @@ impl AppendTimes {
     }
 
     /// Notes the batches that the journal has stored. Runs before a turn's acknowledgements.
+    #[inline]
     pub fn note_stored(&mut self, journal: &Journal, now: Ticks) {
+        if self.batches.is_empty() {
+            return;
+        }
         let (flushed, copied) = (journal.flushed(), journal.stored_copy());
         let store = |batch: &mut Batch| batch.times.stored = batch.times.stored.min(now);
         self.unflushed = self.advance(self.unflushed, |batch| batch.group <= flushed, store);

@@ -6,7 +6,7 @@ use crate::turn::Turn;
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_journal::{ReadDone, Slice, StreamId};
-use thalweg_log::{LogError, Offset};
+use thalweg_log::{LogError, Offset, ReadPlan};
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
 use super::{ReplicaManager, wait_token, watch_token};
@@ -21,34 +21,43 @@ enum ReadState {
     Reading(FetchedPart),
 }
 
+/// What fetches have read on this shard.
+#[cfg(feature = "testing")]
+#[derive(Debug, Default)]
+pub struct FetchCounts {
+    pub partitions: usize,
+    pub cached_bytes: u64,
+}
+
 impl ReplicaManager {
     /// Reads the available batches and, if they are too few, registers a wait. Both happen in one
     /// step, so no commit is missed.
+    #[inline(never)]
     pub fn fetch(&mut self, requester: ShardId, token: Token, params: ShardFetch, turn: &mut Turn) {
         let id = self.reads.next_fetch_id();
-        let mut pending = PendingFetch {
-            requester,
-            token,
-            parts: Vec::with_capacity(params.parts.len()),
-            missing: 0,
-            waits: false,
-            since: turn.now.ticks,
-        };
+        let part_count = params.parts.len();
+        let mut pending = PendingFetch::new(requester, token, part_count, turn.now.ticks);
         let mut left = params.bytes_max.0;
         let mut batches_left = FETCH_BATCHES_MAX;
-        let mut parts_left = params.parts.len();
         // The first batch is sent even if the limit is 0, so that the consumer makes progress
         // (KIP-74). Another read of this fetch may have supplied it already.
         let mut first = params.parts.iter().all(|part| part.ask.first_whole);
         let mut found = 0;
         let watch = params.watch.map(|session| watch_token(requester, session));
         for (index, mut part) in params.parts.into_iter().enumerate() {
-            let batches_max = self.share_of(&part, batches_left, parts_left);
-            parts_left -= 1;
             part.ask.bytes_max = part.ask.bytes_max.min(ByteCount(left));
             part.ask.first_whole = first;
-            let limit = if left == 0 && !first { 0 } else { batches_max };
-            let state = self.start_read(id, index, part, limit, params.is_in_rack);
+            let mut batches_max = 0;
+            let state = match self.plan_read(&part, params.is_in_rack) {
+                Ok(plan) if plan.is_empty() || left == 0 && !first => {
+                    ReadState::Done(Ok(without_records(plan)))
+                }
+                Ok(plan) => {
+                    batches_max = self.share_of(&part, batches_left, part_count - index);
+                    self.start_read(id, index, plan, batches_max)
+                }
+                Err(error) => ReadState::Done(Err(error)),
+            };
             let (result, taken) = match state {
                 ReadState::Done(result) => {
                     let batches = result.as_ref().map_or(0, |part| part.batches.len());
@@ -72,6 +81,11 @@ impl ReplicaManager {
             left = left.saturating_sub(taken);
             first &= taken == 0;
             pending.parts.push((part.place, result));
+        }
+        #[cfg(feature = "testing")]
+        {
+            self.fetch_counts.partitions += part_count;
+            self.fetch_counts.cached_bytes += found;
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         if pending.missing == 0 {
@@ -119,33 +133,30 @@ impl ReplicaManager {
         }
     }
 
+    #[inline]
+    fn plan_read(&self, part: &FetchPart, is_in_rack: bool) -> Result<ReadPlan, LogError> {
+        let planned = if is_in_rack {
+            self.partitions.plan_replica_read(part.stream, &part.ask)
+        } else {
+            self.partitions.plan_read(part.stream, &part.ask)
+        };
+        planned.map_err(|error| match error {
+            LogError::OffsetOutOfRange { end, .. } if part.ask.from > end => {
+                self.not_leader_if_stale(error, part.stream)
+            }
+            _ => error,
+        })
+    }
+
     fn start_read(
         &mut self,
         id: PendingFetchId,
         index: usize,
-        part: FetchPart,
+        plan: ReadPlan,
         batches_max: usize,
-        is_in_rack: bool,
     ) -> ReadState {
-        let params = part.ask;
-        let planned = if is_in_rack {
-            self.partitions.plan_replica_read(part.stream, &params)
-        } else {
-            self.partitions.plan_read(part.stream, &params)
-        };
-        let plan = match planned {
-            Ok(plan) => plan,
-            Err(error @ LogError::OffsetOutOfRange { end, .. }) if params.from > end => {
-                return ReadState::Done(Err(self.not_leader_if_stale(error, part.stream)));
-            }
-            Err(error) => return ReadState::Done(Err(error)),
-        };
-        let fetched = FetchedPart {
-            plan,
-            batches: Vec::new(),
-            aborted: Vec::new(),
-        };
-        if batches_max == 0 && !params.first_whole {
+        let fetched = without_records(plan);
+        if batches_max == 0 && !plan.first_whole {
             return ReadState::Done(Ok(fetched));
         }
         let token = self.reads.next_read();
@@ -154,7 +165,7 @@ impl ReplicaManager {
         };
         match self.journal.read(request) {
             Some(done) => {
-                let translate = |error| self.partitions.read_error(part.stream, error);
+                let translate = |error| self.partitions.read_error(plan.stream, error);
                 let result = done.result.map_err(translate);
                 ReadState::Done(result.map(|batches| self.with_batches(fetched, batches)))
             }
@@ -266,4 +277,12 @@ fn send_fetched(pending: PendingFetch<FetchedPart>, turn: &mut Turn) {
         disk: turn.now.ticks.since(pending.since),
     };
     turn.send(pending.requester, message);
+}
+
+fn without_records(plan: ReadPlan) -> FetchedPart {
+    FetchedPart {
+        plan,
+        batches: Vec::new(),
+        aborted: Vec::new(),
+    }
 }

@@ -24,9 +24,9 @@ pub mod retention;
 mod topic_history;
 pub mod unverified;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use crate::message::{Message, Outbox, ShardMoveMessage};
+use crate::message::{Message, Outbox, ProducePart, ShardMoveMessage};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::{Now, ShardId, Span, Ticks};
@@ -63,9 +63,13 @@ pub struct ReplicaManager {
     settled: Settled,
     acks: Acks,
     reads: Reads,
+    #[cfg(feature = "testing")]
+    pub fetch_counts: fetch::FetchCounts,
     /// Batches that the journal was too busy for, in order of arrival. While there are any, later
     /// ones are queued behind them.
     pending_produces: VecDeque<produce::PendingProduce>,
+    /// The emptied list of the last request, which the next one fills.
+    pub spare_parts: Vec<ProducePart>,
     /// Whether the next turn should continue staging `pending_produces`.
     has_more_to_stage: bool,
     /// Whether the journal rejected a batch as busy and no disk operation has completed since. An
@@ -135,7 +139,10 @@ impl ReplicaManager {
             settled: Settled::default(),
             acks: Acks::default(),
             reads: Reads::default(),
+            #[cfg(feature = "testing")]
+            fetch_counts: fetch::FetchCounts::default(),
             pending_produces: VecDeque::new(),
+            spare_parts: Vec::new(),
             has_more_to_stage: false,
             journal_is_busy: false,
             long_checks: VecDeque::new(),
@@ -195,6 +202,31 @@ impl ReplicaManager {
             self.send_settled(out);
         }
         self.fail_if_journal_failed(out);
+        self.has_more_to_stage = false;
+        self.has_more_to_answer = false;
+        if self.has_deferred_requests() {
+            self.continue_deferred_requests(turn);
+        }
+        let mut set_aside = None;
+        if self.journal.may_have_finished() {
+            set_aside = self.dispatch_finished_reads(turn);
+        }
+        (self.partitions).continue_set_aside(&mut self.journal, set_aside, turn.now);
+        if self.compactor.current().is_some() {
+            self.compact(turn);
+        }
+    }
+
+    fn has_deferred_requests(&self) -> bool {
+        let has_appends = !self.pending_produces.is_empty()
+            || !self.long_checks.is_empty()
+            || !self.mirror_appends.is_empty();
+        has_appends || !self.pending_queries.is_empty() || !self.long_searches.is_empty()
+    }
+
+    /// Continues the requests that have waited for the journal or for the budget of a new turn.
+    #[inline(never)]
+    fn continue_deferred_requests(&mut self, turn: &mut Turn) {
         let has_mirror_appends = !self.mirror_appends.is_empty();
         if has_mirror_appends {
             self.mirror_goes_first ^= !self.journal_is_busy;
@@ -215,17 +247,10 @@ impl ReplicaManager {
         }
         self.continue_searches(&mut turn.outbox);
         self.retry_queries(turn);
-        let mut set_aside = None;
-        if self.journal.may_have_finished() {
-            set_aside = self.dispatch_finished_reads(turn);
-        }
-        (self.partitions).continue_set_aside(&mut self.journal, set_aside, turn.now);
-        if self.compactor.current().is_some() {
-            self.compact(turn);
-        }
     }
 
     /// Completes the appends that have become durable, and wakes the fetches of their partitions.
+    #[inline(never)]
     fn send_settled(&mut self, out: &mut Outbox) {
         for ack in self.settled.acked.drain(..) {
             self.acks.durable(ack, out);
@@ -265,15 +290,10 @@ impl ReplicaManager {
 
     /// Notifies fetch sessions of the watched streams that have changed.
     fn notify_sessions(&mut self, out: &mut Outbox) {
-        if self.settled.changed.is_empty() {
-            return;
-        }
-        let mut changed = BTreeMap::<WatchToken, Vec<StreamId>>::new();
-        for (token, stream) in self.settled.changed.drain(..) {
-            changed.entry(token).or_default().push(stream);
-        }
-        for (token, streams) in changed {
-            let (requester, session) = watcher_of(token);
+        self.settled.changed.sort_by_key(|(token, _)| *token);
+        for changed in self.settled.changed.chunk_by(|one, next| one.0 == next.0) {
+            let (requester, session) = watcher_of(changed[0].0);
+            let streams = changed.iter().map(|(_, stream)| *stream).collect();
             out.push_back((requester, Message::Changed { session, streams }));
         }
     }

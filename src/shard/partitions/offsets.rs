@@ -94,7 +94,6 @@ impl ReplicaManager {
 
     /// Continues the searches within batches until the turn's budget is spent. The search that
     /// exhausts it moves to the back of the queue, unless memory allows only one decoder.
-    #[inline(always)]
     pub(super) fn continue_searches(&mut self, out: &mut Outbox) {
         while self.budget.searched > 0
             && let Some(mut first) = self.long_searches.pop_front()

@@ -24,6 +24,9 @@ use super::refusals::Batch;
 /// the partition did not exist yet.
 const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
+/// The capacity up to which the list of a request is kept for the next.
+const SPARE_PARTS_MAX: usize = 256;
+
 /// The least time between two warnings about evicted producers.
 const EVICTION_LOG_INTERVAL: Span = Span::seconds(600);
 
@@ -89,9 +92,7 @@ impl ReplicaManager {
 
     /// Retries what the journal was too busy for, up to `PRODUCE_BYTES_PER_TURN_MAX` and at least
     /// one request.
-    #[inline(always)]
     pub(super) fn retry_produces(&mut self, turn: &mut Turn) {
-        self.has_more_to_stage = false;
         if self.journal_is_busy {
             return;
         }
@@ -186,6 +187,9 @@ impl ReplicaManager {
             }
         }
         self.acks.close(pending.reply, &mut turn.outbox);
+        if pending.parts.capacity() <= SPARE_PARTS_MAX {
+            self.spare_parts = pending.parts.into();
+        }
         None
     }
 

@@ -49,7 +49,6 @@ impl ReplicaManager {
     /// Continues the deferred queries. An unfinished request moves to the back of the queue, so
     /// that a large one does not block the others.
     pub(super) fn retry_queries(&mut self, turn: &mut Turn) {
-        self.has_more_to_answer = false;
         for _ in 0..self.pending_queries.len() {
             if self.budget.queries == 0 {
                 self.has_more_to_answer = true;

@@ -28,6 +28,19 @@ pub struct PendingFetch<P> {
     pub since: Ticks,
 }
 
+impl<P> PendingFetch<P> {
+    pub fn new(requester: ShardId, token: Token, part_count: usize, now: Ticks) -> Self {
+        Self {
+            requester,
+            token,
+            parts: Vec::with_capacity(part_count),
+            missing: 0,
+            waits: false,
+            since: now,
+        }
+    }
+}
+
 /// The request that a read belongs to.
 #[derive(Debug)]
 pub enum ReadFor {

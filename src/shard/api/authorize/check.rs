@@ -31,8 +31,6 @@ pub enum Verdict {
     Allow,
     /// The handler runs on what is left of the request, and its response is amended.
     Amend(Amendment),
-    /// The handler fails these topics.
-    Produce(RefusedTopics),
     /// The handler does not run.
     Respond(Result<Bytes, WireError>),
 }

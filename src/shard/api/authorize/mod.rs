@@ -24,7 +24,9 @@ use thalweg_access::acl::Operation::{
     Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read,
 };
 use thalweg_access::audit::{AuditEvent, AuditKind};
+use thalweg_wire::fetch_request::FetchBody;
 use thalweg_wire::messages::*;
+use thalweg_wire::produce_request::ProduceBody;
 use thalweg_wire::{ApiKey, Request};
 
 pub use check::{Amendment, RefusedTopics, Visibility};
@@ -41,37 +43,62 @@ macro_rules! whole {
 }
 
 impl Shard {
-    /// Authorizes a request, and removes from it what is denied. Returns `None` if the request has
-    /// been answered. The result lists the topics of a Produce request that must fail.
-    pub(super) fn authorize(
+    /// Authorizes a request, and removes from it what is denied. Returns false if the request has
+    /// been answered.
+    pub(super) fn authorize(&mut self, context: RequestContext, request: &mut Request) -> bool {
+        match self.apply_rule(context, |check| decide(check, request)) {
+            None | Some(Verdict::Allow) => true,
+            Some(Verdict::Amend(amendment)) => {
+                let slot = context.slot.expect("only a Produce request has no slot");
+                (self.requests.amendments).insert((context.connection, slot), amendment);
+                true
+            }
+            Some(Verdict::Respond(frame)) => {
+                self.send_frame(context, frame);
+                false
+            }
+        }
+    }
+
+    /// Returns the topics of a Produce request that must fail, or `None` if no ACL applies.
+    #[inline]
+    pub(super) fn authorize_produce(
         &mut self,
         context: RequestContext,
-        request: &mut Request,
+        request: &ProduceBody,
     ) -> Option<RefusedTopics> {
-        let connection = self.clients.connections.get_mut(context.connection)?;
+        self.config.security.authorizer.as_ref()?;
+        self.apply_rule(context, |check| records::produce(check, request))
+    }
+
+    /// Reports the denials of a Fetch. The handler enforces them, also for its session's topics.
+    #[inline]
+    pub(super) fn report_fetch_denials(&mut self, context: RequestContext, request: &FetchBody) {
+        if self.config.security.authorizer.is_some() {
+            self.apply_rule(context, |check| records::fetch(check, request));
+        }
+    }
+
+    /// Runs a rule and reports its decisions. Returns `None` if neither ACLs nor the audit apply.
+    #[inline(never)]
+    fn apply_rule<T>(
+        &mut self,
+        context: RequestContext,
+        rule: impl FnOnce(&mut Check<'_>) -> T,
+    ) -> Option<T> {
+        let connection = self.clients.connections.get_mut(context.connection);
+        let connection = connection.expect("a request starts only on an open connection");
         let is_audited = self.config.security.audit.is_some() && is_admin(context.to.api);
         if connection.access.caller.is_none() && !is_audited {
-            return Some(RefusedTopics::default());
+            return None;
         }
         let version = self.access.version;
         let mut check = Check::new(context, connection, &self.metadata, version, is_audited);
         check.creates_topics = self.config.defaults.auto_create_topics;
-        let verdict = decide(&mut check, request);
+        let result = rule(&mut check);
         let (events, omitted) = check.into_events();
         self.report_decisions(events, omitted);
-        match verdict {
-            Verdict::Allow => {}
-            Verdict::Produce(refused) => return Some(refused),
-            Verdict::Amend(amendment) => {
-                let key = (context.connection, context.slot?);
-                self.requests.amendments.insert(key, amendment);
-            }
-            Verdict::Respond(frame) => {
-                self.send_frame(context, frame);
-                return None;
-            }
-        }
-        Some(RefusedTopics::default())
+        Some(result)
     }
 
     /// Returns whether a client may create a topic that only the handling of its request has named,
@@ -165,8 +192,7 @@ fn decide(check: &mut Check<'_>, request: &mut Request) -> Verdict {
         Request::CreateDelegationToken(_) | Request::RenewDelegationToken(_) => Verdict::Allow,
         Request::ExpireDelegationToken(_) | Request::DescribeDelegationToken(_) => Verdict::Allow,
 
-        Request::Produce(it) => records::produce(check, it),
-        Request::Fetch(it) => records::fetch(check, it),
+        Request::Produce(_) | Request::Fetch(_) => unreachable!("they have their own decoders"),
         Request::ShareFetch(it) => records::share_session(check, it.group_id.as_ref(), &it.topics),
         Request::ShareAcknowledge(it) => {
             records::share_session(check, it.group_id.as_ref(), &it.topics)

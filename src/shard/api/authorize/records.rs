@@ -2,15 +2,16 @@
 
 use super::check::{Check, RefusedTopics, Verdict, topic_name};
 use crate::api::error::ApiError;
-use crate::api::produce::mirror::is_mirror_append;
 use crate::api::shares::fetch::error_reply;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
+use thalweg_cluster::Uuid;
+use thalweg_wire::fetch_request::FetchBody;
 use thalweg_wire::messages::delete_records_response as deleted;
 use thalweg_wire::messages::describe_producers_response as producers;
 use thalweg_wire::messages::list_offsets_response as listed;
 use thalweg_wire::messages::offset_for_leader_epoch_response as epochs;
-use thalweg_wire::messages::produce_request::TopicProduceData;
 use thalweg_wire::messages::*;
+use thalweg_wire::produce_request::ProduceBody;
 use thalweg_wire::shares::NamedTopic;
 use thalweg_wire::{ErrorCode, StrBytes};
 
@@ -21,11 +22,11 @@ const CACHED_TOPICS_MAX: usize = 1_024;
 const ATTRIBUTES_AT: usize = 22;
 const TRANSACTIONAL: u8 = 0x10;
 
-pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
+pub fn produce(check: &mut Check<'_>, request: &ProduceBody) -> RefusedTopics {
     // The mirror needs no Write, because it copies the ACLs that stop the source's producers.
-    if is_mirror_append(request) {
+    if request.is_mirror_append() {
         let denial = check.denial(ClusterAction.on_cluster());
-        return denial.map_or(Verdict::Allow, |error| refuse_all(request, &error));
+        return denial.map_or_else(RefusedTopics::new, |error| refuse_all(request, &error));
     }
     if has_transactional_batch(request)
         && let Some(error) = transaction_denial(check, request)
@@ -33,21 +34,22 @@ pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
         return refuse_all(request, &error);
     }
     let mut refused = RefusedTopics::new();
-    for (index, topic) in request.topic_data.iter().enumerate() {
-        if let Some(error) = write_denial(check, topic) {
+    for index in 0..request.topics.len() {
+        let (name, id) = request.topic(index);
+        if let Some(error) = write_denial(check, name, id) {
             refused.insert(index, error);
         }
     }
-    Verdict::Produce(refused)
+    refused
 }
 
-fn refuse_all(request: &ProduceRequest, error: &ApiError) -> Verdict {
-    let all = 0..request.topic_data.len();
-    Verdict::Produce(all.map(|index| (index, error.clone())).collect())
+fn refuse_all(request: &ProduceBody, error: &ApiError) -> RefusedTopics {
+    let all = 0..request.topics.len();
+    all.map(|index| (index, error.clone())).collect()
 }
 
-fn transaction_denial(check: &mut Check<'_>, request: &ProduceRequest) -> Option<ApiError> {
-    let Some(id) = &request.transactional_id else {
+fn transaction_denial(check: &mut Check<'_>, request: &ProduceBody) -> Option<ApiError> {
+    let Some(id) = request.transactional_id() else {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
         return Some(ApiError::new(
             code,
@@ -57,23 +59,23 @@ fn transaction_denial(check: &mut Check<'_>, request: &ProduceRequest) -> Option
     check.denial(Write.on_transactional_id(id))
 }
 
-fn has_transactional_batch(request: &ProduceRequest) -> bool {
-    let partitions = request.topic_data.iter().flat_map(|it| &it.partition_data);
-    let mut attributes = partitions.filter_map(|it| it.records.as_ref()?.get(ATTRIBUTES_AT));
+fn has_transactional_batch(request: &ProduceBody) -> bool {
+    let partitions = request.partitions.iter();
+    let mut attributes = partitions.filter_map(|it| request.records(it).get(ATTRIBUTES_AT));
     attributes.any(|byte| byte & TRANSACTIONAL != 0)
 }
 
-fn write_denial(check: &mut Check<'_>, topic: &TopicProduceData) -> Option<ApiError> {
-    let (id, cache) = (topic.topic_id, check.cache());
+fn write_denial(check: &mut Check<'_>, name: &str, id: Uuid) -> Option<ApiError> {
+    let cache = check.cache();
     let is_cached = match id.is_nil() {
-        true => cache.writable_names.contains(topic.name.as_str()),
+        true => cache.writable_names.contains(name),
         false => cache.writable_ids.contains(&id),
     };
     if is_cached {
         return None;
     }
     // A large request is handled over several turns, in which the id may become known.
-    let Some(name) = topic_name(check.metadata, &topic.name, id) else {
+    let Some(name) = topic_name(check.metadata, name, id) else {
         return check.metadata.find_topic("", id).err();
     };
     if !check.may(Write.on_topic(name)) {
@@ -89,18 +91,16 @@ fn write_denial(check: &mut Check<'_>, topic: &TopicProduceData) -> Option<ApiEr
     None
 }
 
-/// Reports the denials of a Fetch. The handler enforces them, also for its session's topics.
-pub fn fetch(check: &mut Check<'_>, request: &FetchRequest) -> Verdict {
-    if crate::api::fetch::is_from_replica(request) {
+pub fn fetch(check: &mut Check<'_>, request: &FetchBody) {
+    if request.is_from_replica {
         check.denial(ClusterAction.on_cluster());
-        return Verdict::Allow;
+        return;
     }
     for topic in &request.topics {
         if let Some(name) = topic_name(check.metadata, &topic.topic, topic.topic_id) {
             check.denial(Read.on_topic(name));
         }
     }
-    Verdict::Allow
 }
 
 /// Checks the group of a share session request, and reports the denials of its topics. The handler

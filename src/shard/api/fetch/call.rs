@@ -1,20 +1,24 @@
 //! The state of an in-flight Fetch request.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use smallvec::SmallVec;
 
 use crate::api::error::ApiError;
 use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::reservation::Reservation;
 use thalweg_access::acl::{Operation, Permissions};
-use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
+use thalweg_base::limits::FETCH_BATCHES_MAX;
 use thalweg_base::{IdMap, ShardId, Span, Ticks};
 use thalweg_cluster::{Topic, Uuid};
 use thalweg_log::Isolation;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 
+use super::kept::{KeptId, LogOffsets};
+use super::owners::{OwnerFetch, Owners};
 use super::racks::ClientRack;
 use super::sessions::{Session, SessionId, SessionTopic};
 use super::slab::PartId;
@@ -29,14 +33,14 @@ pub struct FetchCall {
     /// session only `rack` counts.
     pub any_replica: bool,
     pub rack: ClientRack,
-    /// The topics that the client may read. Each is checked whenever a partition is added.
+    /// The topics that the client may read. Each is checked whenever partitions are added.
     pub permissions: Permissions,
-    /// The index in `topics` of the topic that was last found readable in this turn.
-    pub readable: Option<usize>,
     /// Whether the client's quota is used up, so that the response has no records.
     pub is_throttled: bool,
     pub bytes_max: usize,
     pub bytes_min: usize,
+    /// What the memory for responses allowed of `bytes_max` at the last read.
+    pub granted: usize,
     pub(super) deadline: Ticks,
     pub topics: Vec<(TopicName, Uuid)>,
     /// The partitions in request order, so those of one topic are adjacent.
@@ -55,13 +59,17 @@ pub struct FetchCall {
     pub(super) paused: Vec<ShardId>,
     /// Whether the wait for memory has expired, so that no records are read.
     pub(super) is_out_of_memory: bool,
-    pub owners: BTreeMap<ShardId, OwnerFetch>,
+    pub owners: Owners,
     /// Whether the fetch is queued in `LongWork` to continue in a later turn.
     pub(super) is_queued: bool,
     /// The longest wait of an owner for its disk, since the last time that all had answered.
     pub(super) longest_read: Span,
     /// The fetch's progress through its session, if it has one.
     pub session: Option<SessionCursor>,
+    /// The kept fetch whose watches a sessionless fetch uses instead of waits.
+    pub kept: Option<KeptId>,
+    /// The partitions of `kept` that have changed since they were added.
+    pub changed: SmallVec<[(ShardId, FetchPart); 1]>,
 }
 
 /// The progress of one fetch through the partitions of its session.
@@ -73,7 +81,7 @@ pub struct SessionCursor {
     /// The session's id for each entry of `FetchCall::parts`.
     pub parts: Vec<PartId>,
     pub part_indexes: IdMap<PartId, PartIndex>,
-    pub topics: HashMap<Arc<SessionTopic>, usize>,
+    pub topics: BTreeMap<Arc<SessionTopic>, usize>,
     /// The request topic that is currently being parsed.
     pub topic: Option<Arc<SessionTopic>>,
     /// The key in the session's read queue at which the scan resumes.
@@ -92,7 +100,7 @@ impl SessionCursor {
             full,
             parts: Vec::with_capacity(requested),
             part_indexes: IdMap::with_capacity_and_hasher(requested, Default::default()),
-            topics: HashMap::new(),
+            topics: BTreeMap::new(),
             topic: None,
             next_key: 0,
             left: 0,
@@ -111,8 +119,18 @@ impl SessionCursor {
 pub struct Part {
     pub topic: usize,
     pub index: i32,
-    /// The partition's read result. Set only by `FetchCall::set_outcome`, which updates the totals.
-    pub outcome: Option<Result<FetchedPart, ApiError>>,
+    /// The partition's read result. Changed only by `FetchCall::set_outcome`, for the totals.
+    pub outcome: Outcome,
+}
+
+#[derive(Debug)]
+pub enum Outcome {
+    /// The owner has not answered yet.
+    Pending,
+    /// The kept fetch knows that there are no records.
+    Idle(LogOffsets),
+    Read(FetchedPart),
+    Failed(ErrorCode),
 }
 
 /// Totals over the read results of a fetch's partitions.
@@ -127,23 +145,6 @@ pub struct FetchTotals {
     pub failed: usize,
 }
 
-/// The part of a fetch that one shard serves.
-#[derive(Debug, Default)]
-pub struct OwnerFetch {
-    /// The partitions to read from this shard. In a session, only those not yet requested.
-    pub parts: Vec<FetchPart>,
-    /// The number of `parts` already requested from the shard.
-    sent: usize,
-    /// Whether a read is outstanding.
-    pub is_reading: bool,
-    /// The part of `FetchCall::reserved` for the shard's outstanding read.
-    pub reserved: usize,
-    /// Whether the shard has registered a wait and will send `Woken`.
-    pub waits: bool,
-    /// Whether `Woken` arrived before all reads had finished, because a commit overtook them.
-    pub woken_early: bool,
-}
-
 impl FetchCall {
     /// Returns the number of partitions that the fetch covers.
     pub fn part_count(&self) -> usize {
@@ -152,13 +153,13 @@ impl FetchCall {
 
     /// Finds one of `topics`. The permission is checked before the existence of a named topic.
     pub(super) fn find_topic<'a>(
-        &mut self,
+        &self,
         metadata: &'a MetadataCopy,
         topic: usize,
     ) -> Result<&'a Arc<Topic>, ApiError> {
         let (name, id) = &self.topics[topic];
         let found = metadata.find_topic(name, *id);
-        if self.permissions == Permissions::Everything || self.readable == Some(topic) {
+        if self.permissions == Permissions::Everything {
             return found;
         }
         let name = match &found {
@@ -170,21 +171,33 @@ impl FetchCall {
         if !self.permissions.allow(acls, Operation::Read.on_topic(name)) {
             return Err(ApiError::code_only(ErrorCode::TopicAuthorizationFailed));
         }
-        self.readable = Some(topic);
         found
     }
 
-    /// Returns the fetch's state for one owning shard, creating it if needed.
-    pub fn owner_mut(&mut self, owner: ShardId) -> &mut OwnerFetch {
-        self.owners.entry(owner).or_default()
+    /// Returns the id under which the owners watch the partitions that they read, if they do.
+    pub fn watch(&self) -> Option<i32> {
+        let session = self.session.as_ref().map(|cursor| cursor.id.0);
+        session.or(self.kept.map(|id| id.0))
     }
 
     /// Sets or replaces a partition's result and updates the totals.
+    #[inline]
     pub fn set_outcome(&mut self, part_index: PartIndex, outcome: Result<FetchedPart, ApiError>) {
         let part = &mut self.parts[part_index.0 as usize];
         let before = part.found();
-        part.outcome = Some(outcome);
+        part.outcome = outcome.map_or_else(|error| Outcome::Failed(error.code), Outcome::Read);
         self.found.replace(before, part.found());
+    }
+
+    /// Returns an owner that is to read again, because its share was too small while the others
+    /// have left most of theirs unused.
+    pub(super) fn next_repeat(&mut self) -> Option<ShardId> {
+        let has_space = self.found.bytes < self.bytes_min.max(self.granted / 2)
+            && self.found.batches < FETCH_BATCHES_MAX;
+        if self.found.more == 0 || !has_space || !self.is_idle() {
+            return None;
+        }
+        self.owners.begin_repeat()
     }
 
     /// Returns true if no read is outstanding at any owning shard.
@@ -201,9 +214,11 @@ impl FetchCall {
     /// incremental fetch whose response is full leaves them to the next fetch.
     pub(super) fn is_scanning(&self) -> bool {
         let found = self.found;
-        let is_full = found.bytes >= self.bytes_max.max(1) || found.batches >= FETCH_BATCHES_MAX
-// Whole batches hardly ever add up to the limit exactly.
-|| found.bytes > 0 && found.left_out > 0;
+        // Whole batches hardly ever add up to the limit exactly.
+        let is_cut_off = found.bytes > 0 && found.left_out > 0;
+        let is_full = is_cut_off
+            || found.bytes >= self.bytes_max.max(1)
+            || found.batches >= FETCH_BATCHES_MAX;
         let session = self.session.as_ref();
         let scans = session.is_some_and(|cursor| cursor.left > 0 && (cursor.full || !is_full));
         scans || !self.unread.is_empty()
@@ -232,47 +247,30 @@ impl FetchCall {
     }
 }
 
-impl OwnerFetch {
-    /// Returns true if some partitions have not been requested from this shard yet.
-    pub fn has_unsent(&self) -> bool {
-        self.sent < self.parts.len()
-    }
-
-    /// Returns the next partitions to request. In a session, also removes them from `parts`.
-    pub fn next_slice(&mut self, in_session: bool) -> Vec<FetchPart> {
-        let until = self.sent + FETCH_PARTITIONS_PER_TURN_MAX;
-        let until = until.min(self.parts.len());
-        let slice = self.parts[self.sent..until].to_vec();
-        self.sent = until;
-        if in_session {
-            self.parts.drain(..until);
-            self.sent = 0;
-        }
-        slice
-    }
-
-    /// Rewinds, so that all partitions are requested from this shard again.
-    pub fn rewind(&mut self) {
-        self.sent = 0;
-        self.woken_early = false;
-    }
-}
-
 impl Part {
+    /// Returns whether a limit below that of `read` has left records out.
+    pub(super) fn is_cut_off(&self, read: &FetchPart) -> bool {
+        let Outcome::Read(fetched) = &self.outcome else {
+            return false;
+        };
+        fetched.has_more() && fetched.plan.bytes_max < read.ask.bytes_max
+    }
+
+    #[inline(always)]
     fn found(&self) -> FetchTotals {
         match &self.outcome {
-            Some(Ok(fetched)) => FetchTotals {
+            Outcome::Read(fetched) => FetchTotals {
                 bytes: fetched.bytes(),
                 batches: fetched.batches.len(),
                 more: usize::from(fetched.has_more()),
                 left_out: usize::from(fetched.has_more() && fetched.batches.is_empty()),
                 failed: 0,
             },
-            Some(Err(_)) => FetchTotals {
+            Outcome::Failed(_) => FetchTotals {
                 failed: 1,
                 ..FetchTotals::default()
             },
-            None => FetchTotals::default(),
+            Outcome::Pending | Outcome::Idle(_) => FetchTotals::default(),
         }
     }
 }

@@ -1,12 +1,15 @@
 //! Fetches within a session (KIP-227): selects the partitions to read and to report.
 //!
-//! A request reads only the partitions that are due: those that it names, that had more to send,
-//! that failed, or whose owner reported a change. A partition is watched from the step that reads
-//! it, so no change is missed.
+//! A request reads only the partitions that are due: those that it names at another offset than the
+//! high watermark, that had more to send, that failed, or whose owner reported a change. A
+//! partition is watched from the step that reads it, so no change is missed.
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::api::calls::Call;
+use crate::api::error::ApiError;
 use crate::api::fields::{leader_epoch, text};
 use crate::machine::Shard;
 use crate::message::{FetchPart, Message, PartIndex, RequestContext};
@@ -18,16 +21,16 @@ use thalweg_base::limits::{
     FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK, TOPIC_NAME_BYTES_MAX,
 };
 use thalweg_base::{ByteCount, ShardId};
-use thalweg_cluster::Uuid;
+use thalweg_cluster::{Topic, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, Offset};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::fetch_request::FetchPartition;
-use thalweg_wire::messages::{FetchRequest, TopicName};
+use thalweg_wire::fetch_request::{FetchBody, FetchPartition};
+use thalweg_wire::messages::TopicName;
 
-use super::call::{FetchCall, Part, SessionCursor};
-use super::sessions::{Position, Session, SessionId, SessionTopic, Sessions};
+use super::call::{FetchCall, Outcome, Part, SessionCursor};
+use super::sessions::{Position, Session, SessionId, SessionPart, SessionTopic, Sessions};
 use super::slab::PartId;
 use super::unprocessed::RequestItem;
 
@@ -42,7 +45,7 @@ impl Shard {
     pub(super) fn session_cursor(
         &mut self,
         context: RequestContext,
-        request: &FetchRequest,
+        request: &FetchBody,
     ) -> Result<Option<SessionCursor>, ErrorCode> {
         let id = SessionId(request.session_id);
         let by_id = context.to.version >= IDS_SINCE;
@@ -69,7 +72,7 @@ impl Shard {
                     return Ok(None);
                 }
                 let cursor = self.create_fetch_session(context.connection, by_id, request);
-                let pieces = request.topics.len() + partition_count(request);
+                let pieces = request.topics.len() + request.partition_count();
                 if cursor.is_some() && pieces > FETCH_PARTITIONS_PER_TURN_MAX {
                     // Count the routing here: no owner is contacted until the whole request is
                     // parsed.
@@ -90,12 +93,12 @@ impl Shard {
         &mut self,
         client: ConnectionId,
         by_id: bool,
-        request: &FetchRequest,
+        request: &FetchBody,
     ) -> Option<SessionCursor> {
         if has_long_names(request) {
             return None;
         }
-        let size = partition_count(request);
+        let size = request.partition_count();
         while size > self.requests.sessions.free_capacity() {
             let (id, idle) = self.requests.sessions.evict_idle(self.turn.now.ticks)?;
             self.unwatch_session(id, &idle);
@@ -109,10 +112,12 @@ impl Shard {
         if let Some((session, client)) = session.zip(self.clients.connections.get(client)) {
             session.client = Some((client.access.principal.clone(), client.host()));
             session.access_version = self.access.version;
+            session.begin_request();
         }
         if let Some((id, session)) = ended {
             self.unwatch_session(id, &session);
         }
+        self.evict_kept_fetches();
         is_created.then(|| SessionCursor::new(id, true, size))
     }
 
@@ -121,10 +126,11 @@ impl Shard {
         client: ConnectionId,
         id: SessionId,
         by_id: bool,
-        request: &FetchRequest,
+        request: &FetchBody,
     ) -> Result<SessionCursor, ErrorCode> {
         let (epoch, now) = (request.session_epoch, self.turn.now.ticks);
         let session = self.requests.sessions.resume(id, epoch, by_id, now)?;
+        session.begin_request();
         // An unchanged partition is not read again, so it would never report a revoked permission.
         if std::mem::replace(&mut session.access_version, self.access.version)
             != self.access.version
@@ -140,7 +146,7 @@ impl Shard {
             self.end_session(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        Ok(SessionCursor::new(id, false, partition_count(request)))
+        Ok(SessionCursor::new(id, false, request.partition_count()))
     }
 
     /// Applies the next slice of a request to its session.
@@ -179,10 +185,20 @@ impl Shard {
         if is_read {
             session.end_reservation();
         }
+        if call.requested > 0 {
+            // Steering counts this request even if its partitions need no read.
+            for owner in session.watching_shards() {
+                call.owners.get_or_insert(owner);
+            }
+        }
         let is_over = is_read && session.len() == 0 && !cursor.full;
-        if !fits || session.size() > before && self.requests.sessions.is_over_limit() {
+        let has_grown = session.size() > before;
+        if !fits || has_grown && self.requests.sessions.is_over_limit() {
             self.end_session(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        if has_grown {
+            self.evict_kept_fetches();
         }
         for (owner, stream) in locations {
             let (session, stream) = (id.0, Some(stream));
@@ -204,22 +220,19 @@ impl Shard {
     }
 
     fn unwatch_session(&mut self, id: SessionId, session: &Session) {
-        for owner in session.watching_shards() {
-            let (session, stream) = (id.0, None);
-            self.turn.send(owner, Message::EndWatch { session, stream });
-        }
+        self.turn.end_watches(id.0, session.watching_shards());
         // Without watches, nothing would wake the session's delayed fetches.
         self.end_waits(session.calls.clone());
     }
 
     /// Handles an owner's notification that streams watched by a fetch session have changed.
-    pub(crate) fn session_changed(&mut self, from: ShardId, session: i32, streams: Vec<StreamId>) {
+    pub(super) fn session_changed(&mut self, from: ShardId, session: i32, streams: &[StreamId]) {
         let id = SessionId(session);
         let Some(session) = self.requests.sessions.get_mut(id) else {
             return;
         };
-        let changed = session.changed(from, &streams);
-        for token in session.calls.clone() {
+        let changed = session.changed(from, streams);
+        for token in SmallVec::<[Token; 2]>::from_slice(&session.calls) {
             self.reread_changed(token, &changed);
         }
     }
@@ -243,7 +256,7 @@ impl Shard {
 }
 
 /// Returns the owning shard of each requested partition that this node leads.
-fn owners_of(metadata: &MetadataCopy, request: &FetchRequest) -> impl Iterator<Item = ShardId> {
+fn owners_of(metadata: &MetadataCopy, request: &FetchBody) -> impl Iterator<Item = ShardId> {
     request.topics.iter().flat_map(move |topic| {
         let found = metadata.find_topic(&topic.topic, topic.topic_id).ok();
         let partitions = topic.partitions.iter();
@@ -298,31 +311,43 @@ impl FetchCall {
         } else {
             0
         };
-        parts.extend(due);
-        for part in parts {
-            self.add_session_part(metadata, session, part);
+        self.parts.reserve(due.len());
+        cursor.parts.reserve(due.len());
+        cursor.part_indexes.reserve(due.len());
+        let mut last = None;
+        for id in parts.into_iter().chain(due) {
+            let Some(part) = session.get(id) else {
+                continue;
+            };
+            // Most partitions follow one of the same topic, and need no lookup.
+            last.take_if(|(topic, _, _)| *topic != &part.topic);
+            let (_, position, found) = last.get_or_insert_with(|| {
+                let position = self.add_session_topic(&part.topic);
+                (&part.topic, position, self.find_topic(metadata, position))
+            });
+            self.add_session_part(metadata, id, part, *position, found);
         }
     }
 
+    /// Returns the position of a session's topic in `topics`, where it is added if needed.
+    fn add_session_topic(&mut self, topic: &Arc<SessionTopic>) -> usize {
+        let cursor = self.session.as_mut().expect("the fetch has a session");
+        *cursor.topics.entry(topic.clone()).or_insert_with(|| {
+            self.topics.push((TopicName(text(&topic.name)), topic.id));
+            self.topics.len() - 1
+        })
+    }
+
     /// Adds a session partition to the fetch, or schedules another read if it is already included.
-    fn add_session_part(&mut self, metadata: &MetadataCopy, session: &Session, id: PartId) {
-        let (Some(part), Some(cursor)) = (session.get(id), &mut self.session) else {
-            return;
-        };
-        let topics = &mut self.topics;
-        // Most partitions follow one of the same topic, and need no lookup.
-        let previous = self.parts.last().map(|previous| previous.topic);
-        let is_same = |(name, id): &(TopicName, Uuid)| {
-            *id == part.topic.id && name.as_str() == &*part.topic.name
-        };
-        let topic = match previous {
-            Some(previous) if is_same(&topics[previous]) => previous,
-            Some(_) | None => *cursor.topics.entry(part.topic.clone()).or_insert_with(|| {
-                let name = text(&part.topic.name);
-                topics.push((TopicName(name), part.topic.id));
-                topics.len() - 1
-            }),
-        };
+    fn add_session_part(
+        &mut self,
+        metadata: &MetadataCopy,
+        id: PartId,
+        part: &SessionPart,
+        topic: usize,
+        found: &Result<&Arc<Topic>, ApiError>,
+    ) {
+        let cursor = self.session.as_mut().expect("the fetch has a session");
         let new = PartIndex(self.parts.len() as u32);
         let part_index = *cursor.part_indexes.entry(id).or_insert(new);
         if part_index == new {
@@ -330,22 +355,25 @@ impl FetchCall {
             self.parts.push(Part {
                 topic,
                 index: part.index,
-                outcome: None,
+                outcome: Outcome::Pending,
             });
         }
         let (version, any_replica) = (self.context.to.version, self.rack.is_local());
-        let found = self
-            .find_topic(metadata, topic)
+        let found = found
+            .clone()
             .and_then(|topic| metadata.readable_partition(topic, part.index, version, any_replica));
         match found {
             Ok(location) => {
                 let request = read_request(part.position, self.isolation);
                 let stream = location.stream;
-                self.owner_mut(location.shard).parts.push(FetchPart {
-                    place: part_index,
-                    stream,
-                    ask: request,
-                });
+                self.owners
+                    .get_or_insert(location.shard)
+                    .parts
+                    .push(FetchPart {
+                        place: part_index,
+                        stream,
+                        ask: request,
+                    });
             }
             Err(error) => self.set_outcome(part_index, Err(error)),
         }
@@ -378,17 +406,8 @@ fn session_topic(name: &TopicName, id: Uuid) -> SessionTopic {
     }
 }
 
-/// Returns the number of partitions in a request.
-pub fn partition_count(request: &FetchRequest) -> usize {
-    request
-        .topics
-        .iter()
-        .map(|topic| topic.partitions.len())
-        .sum()
-}
-
 /// Returns true if a topic name exceeds the legal length. Sessions do not cache such names.
-fn has_long_names(request: &FetchRequest) -> bool {
+fn has_long_names(request: &FetchBody) -> bool {
     let mut topics = request.topics.iter();
     topics.any(|topic| topic.topic.len() > TOPIC_NAME_BYTES_MAX)
 }

@@ -42,7 +42,7 @@ impl Shard {
             memory.wait(token, self.turn.now.ticks);
         }
         call.paused.push(owner);
-        call.owner_mut(owner).is_reading = true;
+        call.owners.get_or_insert(owner).is_reading = true;
         true
     }
 
@@ -91,9 +91,9 @@ pub(super) fn first_batch_max(
 ) -> usize {
     let whole = read.iter().filter(|part| part.ask.first_whole);
     let indexes = whole.map(|part| parts[part.place.0 as usize].topic);
-    let mut indexes: Vec<usize> = indexes.collect();
-    indexes.dedup();
-    let sizes = indexes.into_iter().filter_map(|index| {
+    let mut last = None;
+    let indexes = indexes.filter(|index| last.replace(*index) != Some(*index));
+    let sizes = indexes.filter_map(|index| {
         let (name, id) = &topics[index];
         let topic = metadata.find_topic(name, *id).ok()?;
         Some(metadata.topic_configs.of(topic).batch_bytes_max())

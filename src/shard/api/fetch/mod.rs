@@ -4,7 +4,11 @@
 //! Each owning shard reads its partitions and, if it finds too little, registers a wait in the same
 //! step, so no commit is missed. `Woken` triggers another read from that owner. The reply is sent
 //! once there are enough bytes, on an error, or at the deadline. For waits for memory see `memory`.
+//!
+//! Sessions and most sessionless fetches (`kept`) use watches instead of waits. A watch outlives
+//! its request, and `Changed` triggers another read of only the partitions that it names.
 
+pub mod kept;
 pub mod redirects;
 pub mod sessions;
 pub mod slices;
@@ -12,12 +16,16 @@ pub mod slices;
 mod call;
 mod incremental;
 mod memory;
+mod owners;
 mod racks;
+mod read_queue;
 mod reply;
 mod slab;
 mod unprocessed;
+mod watched;
 
-use std::collections::BTreeMap;
+use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
@@ -26,28 +34,34 @@ use crate::api::queries::PARTS_PER_REQUEST;
 use crate::clients::Clients;
 use crate::connection::Connection;
 use crate::machine::Shard;
-use crate::message::{FetchedPart, Message, PartIndex, RequestContext, Results, ShardFetch, Wait};
+use crate::message::{
+    FetchPart, FetchedPart, Message, PartIndex, RequestContext, Results, ShardFetch, Wait,
+};
 use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
-use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
+use thalweg_base::limits::{
+    ELEMENTS_PER_TURN_MAX, FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX,
+};
 use thalweg_base::stages::Stage;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
-use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_cluster::{PartitionLocation, Topic, Uuid};
 use thalweg_log::LogError;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::batch::Codec;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
-use thalweg_wire::messages::FetchRequest;
-use thalweg_wire::{ErrorCode, fetch_reply};
+use thalweg_wire::fetch_request::FetchBody;
+use thalweg_wire::{ErrorCode, RequestHeader, fetch_reply};
 
 pub use call::FetchCall;
-use call::FetchTotals;
-use incremental::partition_count;
+use call::{FetchTotals, SessionCursor};
+use kept::KeptFetches;
 use memory::first_batch_max;
+use owners::Owners;
 use racks::ClientRack;
 use reply::ReplyBuilder;
+use sessions::Sessions;
 use unprocessed::Unread;
 
 /// The first version whose clients support zstd (KIP-110).
@@ -57,30 +71,72 @@ const ZSTD_SINCE: i16 = 10;
 const FETCH_TIMER_MAX: Span = Span::seconds(10);
 
 impl Shard {
-    pub(super) fn fetch(&mut self, context: RequestContext, request: FetchRequest) {
+    #[inline(never)]
+    pub(super) fn decode_fetch(
+        &mut self,
+        context: RequestContext,
+        header: &RequestHeader,
+        body: Bytes,
+    ) {
+        match FetchBody::decode(header, &body, ELEMENTS_PER_TURN_MAX) {
+            Ok(request) => self.fetch(context, request, header.client_id.as_deref()),
+            Err(error) => self.offload_or_refuse(context, header, body, error),
+        }
+    }
+
+    pub(super) fn fetch(
+        &mut self,
+        context: RequestContext,
+        request: FetchBody,
+        client_id: Option<&str>,
+    ) {
+        self.report_fetch_denials(context, &request);
+        self.charge_request(context, client_id);
         let session = match self.session_cursor(context, &request) {
             Ok(session) => session,
             Err(error) => return self.fail_fetch(context, error),
         };
+        let mut call = self.new_fetch_call(context, request, session);
+        let has_wait = call.deadline > self.turn.now.ticks;
+        call.kept = self.keep_fetch(&call);
+        if let Err(error) = self.add_partitions(&mut call) {
+            return self.fail_fetch(context, error);
+        }
+        let parts = call.part_count().min(FETCH_PARTITIONS_PER_TURN_MAX);
+        self.clients.budget.requests += parts / PARTS_PER_REQUEST;
+        let may_wait = has_wait && call.found.failed == 0 && self.may_wait(&call);
+        let has_no_reads = call.owners.len() == 0 && !call.is_scanning();
+        if has_no_reads && !(may_wait && call.session.is_some()) {
+            return self.continue_fetch_reply(ReplyBuilder::of(*call));
+        }
+        self.start_fetch(call, may_wait);
+    }
+
+    fn new_fetch_call(
+        &self,
+        context: RequestContext,
+        request: FetchBody,
+        session: Option<SessionCursor>,
+    ) -> Box<FetchCall> {
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let allowance = self.fetch_allowance(context.connection);
         let is_throttled = allowance == Some(0);
         let wait = Span::millis(if is_throttled { 0 } else { wait });
         let positive = |count: i32| usize::try_from(count).unwrap_or(0);
-        let requested = partition_count(&request);
+        let requested = request.partition_count();
         let is_incremental = session.as_ref().is_some_and(|cursor| !cursor.full);
         let rack = self.client_rack(&request);
-        let mut call = FetchCall {
+        Box::new(FetchCall {
             context,
             isolation: isolation(request.isolation_level),
-            any_replica: rack.is_local() || request.replica_id.0 == DEBUGGING_REPLICA_ID,
+            any_replica: rack.is_local() || request.replica_id == DEBUGGING_REPLICA_ID,
             rack,
             permissions: self.fetch_permissions(context.connection, &request),
-            readable: None,
             is_throttled,
             bytes_max: positive(request.max_bytes)
                 .min(allowance.unwrap_or(usize::MAX))
                 .min(self.config.defaults.fetch_bytes_max.as_usize()),
+            granted: 0,
             bytes_min: positive(request.min_bytes),
             deadline: self.turn.now.ticks + wait,
             topics: Vec::with_capacity(request.topics.len()),
@@ -92,32 +148,23 @@ impl Shard {
             request_memory: None,
             paused: Vec::new(),
             is_out_of_memory: false,
-            owners: BTreeMap::new(),
+            owners: Owners::default(),
             is_queued: false,
             longest_read: Span(0),
             session,
-        };
-        if let Err(error) = self.add_partitions(&mut call) {
-            return self.fail_fetch(context, error);
-        }
-        let parts = call.part_count().min(FETCH_PARTITIONS_PER_TURN_MAX);
-        self.clients.budget.requests += parts / PARTS_PER_REQUEST;
-        let may_wait = wait > Span::default() && call.found.failed == 0 && self.may_wait(&call);
-        let has_no_reads = call.owners.is_empty() && !call.is_scanning();
-        if has_no_reads && !(may_wait && call.session.is_some()) {
-            return self.continue_fetch_reply(ReplyBuilder::of(call));
-        }
-        self.start_fetch(call, may_wait);
+            kept: None,
+            changed: SmallVec::new(),
+        })
     }
 
     /// Returns what a fetch may read. One that claims to be a replica's needs ClusterAction instead
     /// of Read, as in Kafka.
-    fn fetch_permissions(&self, id: ConnectionId, request: &FetchRequest) -> Permissions {
+    fn fetch_permissions(&self, id: ConnectionId, request: &FetchBody) -> Permissions {
         if self.config.security.authorizer.is_none() {
             return Permissions::Everything;
         }
         let visible = self.view().visibility(id);
-        match is_from_replica(request) {
+        match request.is_from_replica {
             false => visible.permissions.clone(),
             true if visible.allows(Operation::ClusterAction.on_cluster()) => {
                 Permissions::Everything
@@ -127,11 +174,10 @@ impl Shard {
     }
 
     /// Registers the fetch as in flight and sends the first read to each owning shard.
-    fn start_fetch(&mut self, mut call: FetchCall, may_wait: bool) {
+    fn start_fetch(&mut self, mut call: Box<FetchCall>, may_wait: bool) {
         let token = self.turn.next_token(TokenOwner::Call);
         let id = call.context.connection;
-        let owners: Vec<ShardId> = call.owners.keys().copied().collect();
-        self.note_routed(id, owners.iter().copied());
+        self.note_routed(id, call.owners.iter().map(|(owner, _)| *owner));
         let client = self.clients.connections.get_mut(id);
         match client.filter(|client| may_wait && client.migrate_to.is_none()) {
             Some(client) => {
@@ -144,14 +190,23 @@ impl Shard {
             call.hold_request(&mut self.clients);
         }
         let session = call.session.as_ref().map(|cursor| cursor.id);
-        self.requests.calls.open(token, Call::Fetch(Box::new(call)));
         if let Some(session) = session.and_then(|id| self.requests.sessions.get_mut(id)) {
             session.calls.push(token);
         }
-        for owner in &owners {
+        if let Some(kept) = call.kept.and_then(|id| self.requests.kept.get_mut(id)) {
+            kept.call = Some(token);
+        }
+        self.read_from_owners(token, call);
+    }
+
+    /// Registers the fetch as in flight, and requests the next slice of each owner that has one.
+    fn read_from_owners(&mut self, token: Token, mut call: Box<FetchCall>) {
+        let readers = call.owners.begin_round();
+        self.requests.calls.open(token, Call::Fetch(call));
+        for owner in &readers {
             self.read_from_owner(token, *owner);
         }
-        if owners.is_empty() {
+        if readers.is_empty() {
             self.continue_fetch(token);
         }
     }
@@ -172,7 +227,7 @@ impl Shard {
     }
 
     /// Requests the next slice of partitions from one owning shard, with a wait if the fetch is
-    /// below `min_bytes`. A session's partitions are read once and then watched instead.
+    /// below `min_bytes`. With watches, each partition is read once and again when it changes.
     fn send_read(&mut self, token: Token, owner: ShardId) {
         let now = self.turn.now.ticks;
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
@@ -180,18 +235,20 @@ impl Shard {
         };
         let memory = &self.clients.connections.reply_memory;
         let grant = memory.grant(call.bytes_max);
+        call.granted = grant;
         // As in Kafka, `min_bytes` is capped at the maximum response size.
         call.bytes_min = call.bytes_min.min(grant);
+        let watch = call.watch();
         let is_only_one = call.owners.len() == 1;
-        let Some(state) = call.owners.get_mut(&owner) else {
+        let Some(state) = call.owners.get_mut(owner) else {
             return;
         };
-        let watch = call.session.as_ref().map(|cursor| cursor.id);
         let mut parts = state.next_slice(watch.is_some());
         // The limits apply to the whole fetch, so subtract what the other partitions returned.
         let others = call.found.without(&call.parts, &parts);
         let offer = if others.batches < FETCH_BATCHES_MAX && !call.is_out_of_memory {
-            grant.saturating_sub(others.bytes)
+            let left = grant.saturating_sub(others.bytes);
+            state.take_share(left, &parts)
         } else {
             0
         };
@@ -213,18 +270,17 @@ impl Shard {
         call.reserved.resize_part(before, bytes);
         state.is_reading = true;
         call.time_read(&mut self.clients, now);
-        if let Some(cursor) = &call.session
-            && let Some(session) = self.requests.sessions.get_mut(cursor.id)
-        {
-            for part in &parts {
-                session.set_location(cursor.parts[part.place.0 as usize], owner, part.stream);
-            }
-        }
+        call.note_watched(
+            owner,
+            &parts,
+            &mut self.requests.sessions,
+            &mut self.requests.kept,
+        );
         let request = ShardFetch {
             parts,
             bytes_max: ByteCount(offer as u64),
             wait,
-            watch: watch.map(|id| id.0),
+            watch,
             is_in_rack: call.rack.is_local(),
         };
         self.turn.send_fetch(owner, token, request);
@@ -253,31 +309,41 @@ impl Shard {
         call.time_result(&mut self.clients, from, disk, &parts, self.turn.now.ticks);
         let mut damaged = Vec::new();
         let before = call.found.bytes;
+        let mut kept = call.kept.and_then(|id| self.requests.kept.get_mut(id));
         for (part_index, outcome) in parts {
+            if let (Some(kept), Ok(fetched)) = (&mut kept, &outcome) {
+                kept.on_read(from, &fetched.plan);
+            }
             if let Err(error @ LogError::Journal(_)) = &outcome {
                 let part = &call.parts[part_index.0 as usize];
                 damaged.push((call.topics[part.topic].clone(), part.index, *error));
             }
             call.set_outcome(part_index, outcome.map_err(ApiError::from));
         }
-        let Some(state) = call.owners.get_mut(&from) else {
+        let Some(state) = call.owners.get_mut(from) else {
             return;
         };
         let released = before + std::mem::take(&mut state.reserved);
         call.reserved.resize_part(released, call.found.bytes);
         state.is_reading = false;
         state.waits |= waits;
+        (state.limited).retain(|read| call.parts[read.place.0 as usize].is_cut_off(read));
+        let repeating = call.next_repeat();
         for ((name, id), partition, error) in damaged {
-            // From version 13 on a request has topic ids only.
-            let found = self
-                .metadata
-                .find_topic(&name, id)
-                .map(|topic| topic.name.to_string());
-            let topic = found.unwrap_or_else(|_| name.to_string());
-            self.replicas
-                .report_damaged_fetch(&topic, partition, &error);
+            self.report_damaged_read(&name, id, partition, &error);
         }
-        self.continue_fetch(token);
+        match repeating {
+            Some(owner) => self.read_from_owner(token, owner),
+            None => self.continue_fetch(token),
+        }
+    }
+
+    #[cold]
+    fn report_damaged_read(&mut self, name: &str, id: Uuid, partition: i32, error: &LogError) {
+        // From version 13 on a request has topic ids only.
+        let found = self.metadata.find_topic(name, id);
+        let topic = found.map_or(name, |topic| &topic.name);
+        self.replicas.report_damaged_fetch(topic, partition, error);
     }
 
     /// Reads again from an owning shard that has reported new records for a delayed fetch.
@@ -285,7 +351,7 @@ impl Shard {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let Some(state) = call.owners.get_mut(&from) else {
+        let Some(state) = call.owners.get_mut(from) else {
             return;
         };
         // Restarting at every wakeup could keep a large fetch from ever finishing.
@@ -349,7 +415,7 @@ impl Shard {
             return;
         };
         self.clients.forget_waiting(call.context.connection, token);
-        call.end_watches(&mut self.turn, token);
+        call.cancel_waits(&mut self.turn, token);
         let session = call.session.as_ref().map(|cursor| cursor.id);
         if let Some(session) = session.and_then(|id| self.requests.sessions.get_mut(id)) {
             session.calls.retain(|other| *other != token);
@@ -361,11 +427,6 @@ impl Shard {
         let frame = fetch_reply::encode(context.to, reply::error_reply(error));
         self.send_reply(context, frame);
     }
-}
-
-/// Returns whether a fetch has the id of a broker. From version 15 on, that is a tagged field.
-pub fn is_from_replica(request: &FetchRequest) -> bool {
-    request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0
 }
 
 impl MetadataCopy {
@@ -443,9 +504,29 @@ impl FetchCall {
         }
     }
 
+    /// Records in the session or the kept fetch that `owner` is about to read and watch `parts`.
+    fn note_watched(
+        &self,
+        owner: ShardId,
+        parts: &[FetchPart],
+        sessions: &mut Sessions,
+        kept: &mut KeptFetches,
+    ) {
+        if let Some(kept) = self.kept.and_then(|id| kept.get_mut(id)) {
+            kept.on_reading(owner, parts);
+        }
+        if let Some(cursor) = &self.session
+            && let Some(session) = sessions.get_mut(cursor.id)
+        {
+            for part in parts {
+                session.set_location(cursor.parts[part.place.0 as usize], owner, part.stream);
+            }
+        }
+    }
+
     /// Cancels the waits that the fetch has registered with owning shards.
-    pub(super) fn end_watches(&self, turn: &mut Turn, token: Token) {
-        for (owner, state) in &self.owners {
+    pub(super) fn cancel_waits(&self, turn: &mut Turn, token: Token) {
+        for (owner, state) in self.owners.iter() {
             if state.waits {
                 turn.send(*owner, Message::Unwatch { token });
             }

@@ -20,9 +20,7 @@ use thalweg_log::{LogError, ReadPlan};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::fetch_reply::{FetchReply, PartitionReply};
-use thalweg_wire::messages::FetchRequest;
-
-use super::is_from_replica;
+use thalweg_wire::fetch_request::FetchBody;
 
 /// The `preferred_read_replica` that leaves a consumer where it is.
 const NO_REPLICA: i32 = -1;
@@ -56,12 +54,12 @@ impl ClientRack {
 
 impl Shard {
     /// Classifies a fetch's rack. As in Kafka, only the leader needs `replica.selector.class`.
-    pub(super) fn client_rack(&self, request: &FetchRequest) -> ClientRack {
+    pub(super) fn client_rack(&self, request: &FetchBody) -> ClientRack {
         let rack = request.rack_id.as_str();
         if rack.is_empty() || self.cluster.is_none() {
             return ClientRack::Unused;
         }
-        if is_from_replica(request) || !self.metadata.is_current {
+        if request.is_from_replica || !self.metadata.is_current {
             ClientRack::Unused
         } else if self.config.rack() == Some(rack) {
             ClientRack::Local

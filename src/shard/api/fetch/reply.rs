@@ -1,11 +1,7 @@
 //! Builds a Fetch response from the read results of the owning shards.
 
-use std::iter::Enumerate;
-use std::vec;
-
 use bytes::Bytes;
 
-use crate::api::error::ApiError;
 use crate::message::{FetchedPart, RequestContext};
 use crate::reservation::Reservation;
 use thalweg_cluster::Uuid;
@@ -14,12 +10,13 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, TopicReply};
 use thalweg_wire::messages::TopicName;
 
-use super::call::{FetchCall, Part, SessionCursor};
+use super::call::{FetchCall, Outcome, Part, SessionCursor};
+use super::kept::LogOffsets;
 use super::racks::ClientRack;
 use super::sessions::{PartitionSummary, Session, SessionId};
 
-/// A Fetch response under construction, in request order and truncated to `max_bytes`. Each owner
-/// observed that limit, but together they may exceed it. The first batch is sent whatever its size.
+/// A Fetch response under construction, in request order and truncated to `max_bytes`. The owners
+/// may exceed that limit by their first batches. The response's first is sent whatever its size.
 /// The session records what is sent, so that incremental responses contain only changes.
 #[derive(Debug)]
 pub struct ReplyBuilder {
@@ -33,8 +30,9 @@ pub struct ReplyBuilder {
     /// Whether the next batch is sent whatever its size, because it is the first.
     first: bool,
     topics: Vec<TopicReply>,
-    /// The partitions still to be added, with their indexes in the fetch.
-    parts: Enumerate<vec::IntoIter<Part>>,
+    parts: Vec<Part>,
+    /// The number of `parts` that have been added to `topics`.
+    added: usize,
     /// The session cursor, unless the fetch is sessionless or its session was closed.
     session: Option<SessionCursor>,
 }
@@ -68,7 +66,8 @@ impl ReplyBuilder {
             left: call.bytes_max,
             first: !call.is_throttled,
             topics: call.topics.into_iter().map(topic).collect(),
-            parts: call.parts.into_iter().enumerate(),
+            parts: call.parts,
+            added: 0,
             session: call.session,
         }
     }
@@ -82,18 +81,21 @@ impl ReplyBuilder {
         if session.is_none() {
             self.session = None;
         }
-        for (index, part) in self.parts.by_ref().take(limit) {
-            let outcome = match part.outcome {
-                Some(outcome) => outcome,
-                // An unread partition stays due for the session's next fetch.
-                None if self.session.is_some() => continue,
-                None => Err(ApiError::code_only(ErrorCode::UnknownServerError)),
-            };
-            let (reply, more) = match outcome {
-                Ok(fetched) => {
-                    let mut reply = partition(part.index, &fetched, self.committed);
+        let start = self.added;
+        self.added = self.parts.len().min(start + limit);
+        for (index, part) in (start..).zip(&mut self.parts[start..self.added]) {
+            let (reply, more) = match &mut part.outcome {
+                Outcome::Idle(offsets) => (partition(part.index, *offsets, self.committed), false),
+                Outcome::Read(fetched) => {
+                    let offsets = LogOffsets::of(&fetched.plan);
+                    let mut reply = partition(part.index, offsets, self.committed);
+                    if let Some(list) = &mut reply.aborted {
+                        list.extend(fetched.aborted.iter().map(aborted));
+                    }
                     let more = !fetched.plan.is_empty();
-                    reply.records = take_fitting(fetched, &mut self.left, &mut self.first);
+                    if !fetched.batches.is_empty() {
+                        reply.records = take_fitting(fetched, &mut self.left, &mut self.first);
+                    }
                     if reply.high_watermark < 0 && reply.records.is_empty() {
                         // The new leader still does not know the high watermark. The client would
                         // take an empty response for the end of the partition.
@@ -101,7 +103,13 @@ impl ReplyBuilder {
                     }
                     (reply, more)
                 }
-                Err(error) => (PartitionReply::failed(part.index, error.code), false),
+                Outcome::Failed(code) => (PartitionReply::failed(part.index, *code), false),
+                // An unread partition stays due for the session's next fetch.
+                Outcome::Pending if self.session.is_some() => continue,
+                Outcome::Pending => (
+                    PartitionReply::failed(part.index, ErrorCode::UnknownServerError),
+                    false,
+                ),
             };
             if let (Some(cursor), Some(session)) = (&self.session, &mut session) {
                 let has_changed =
@@ -112,7 +120,11 @@ impl ReplyBuilder {
             }
             self.topics[part.topic].partitions.push(reply);
         }
-        self.parts.len() == 0
+        let is_complete = self.added == self.parts.len();
+        if let Some(session) = session.filter(|_| is_complete) {
+            session.end_request();
+        }
+        is_complete
     }
 
     pub fn finish(mut self) -> FetchReply {
@@ -136,8 +148,8 @@ fn fail_withheld_reads(call: &mut FetchCall) {
         CopyId::of(it.plan.stream).is_some() || is_verification && !it.plan.is_empty()
     };
     for part in &mut call.parts {
-        if matches!(&part.outcome, Some(Ok(it)) if must_fail(it)) {
-            part.outcome = Some(Err(ApiError::code_only(ErrorCode::OffsetNotAvailable)));
+        if matches!(&part.outcome, Outcome::Read(it) if must_fail(it)) {
+            part.outcome = Outcome::Failed(ErrorCode::OffsetNotAvailable);
         }
     }
 }
@@ -152,14 +164,14 @@ fn summarize(reply: &PartitionReply, more: bool) -> PartitionSummary {
     }
 }
 
-fn partition(index: i32, fetched: &FetchedPart, committed: bool) -> PartitionReply {
+fn partition(index: i32, offsets: LogOffsets, committed: bool) -> PartitionReply {
     PartitionReply {
         index,
         error: ErrorCode::None,
-        high_watermark: fetched.plan.high_watermark.0,
-        last_stable_offset: fetched.plan.last_stable.0,
-        log_start_offset: fetched.plan.log_start.0,
-        aborted: committed.then(|| fetched.aborted.iter().map(aborted).collect()),
+        high_watermark: offsets.high_watermark.0,
+        last_stable_offset: offsets.last_stable.0,
+        log_start_offset: offsets.log_start.0,
+        aborted: committed.then(Vec::new),
         current_leader: None,
         records: Vec::new(),
     }
@@ -173,9 +185,9 @@ fn aborted(one: &Aborted) -> AbortedTransaction {
 }
 
 /// Returns as many whole batches as fit into `left` bytes. A response's first batch always fits.
-fn take_fitting(fetched: FetchedPart, left: &mut usize, first: &mut bool) -> Vec<Bytes> {
+fn take_fitting(fetched: &mut FetchedPart, left: &mut usize, first: &mut bool) -> Vec<Bytes> {
     let mut records = Vec::with_capacity(fetched.batches.len());
-    for batch in fetched.batches {
+    for batch in std::mem::take(&mut fetched.batches) {
         let bytes = batch.payload.len();
         if bytes > *left && !*first {
             *left = 0;

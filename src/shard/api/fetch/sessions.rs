@@ -19,6 +19,7 @@ use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_wire::ErrorCode;
 
+use super::read_queue::ReadQueue;
 use super::slab::{PartId, Slab};
 
 /// `session_id` on the wire; never 0.
@@ -94,8 +95,11 @@ pub struct Session {
     /// Every shard that a partition was read from.
     owners: BTreeSet<ShardId>,
     /// The partitions that the next fetch reads, in round-robin order.
-    read_queue: BTreeMap<u64, PartId>,
-    next_key: u64,
+    read_queue: ReadQueue,
+    /// Whether the results of the latest request have not all been recorded.
+    is_unanswered: bool,
+    /// Whether requests have ever overlapped. `last_sent` may then be older than the last read.
+    is_pipelined: bool,
 }
 
 impl Session {
@@ -116,11 +120,20 @@ impl Session {
         })
     }
 
+    pub fn begin_request(&mut self) {
+        self.is_pipelined |= self.is_unanswered;
+        self.is_unanswered = true;
+    }
+
+    pub fn end_request(&mut self) {
+        self.is_unanswered = false;
+    }
+
     /// Queues all partitions of the selected topics for the next fetch.
     pub fn touch_topics(&mut self, is_selected: impl Fn(&SessionTopic) -> bool) {
         let topics = self.by_name.iter().filter(|(topic, _)| is_selected(topic));
         let parts: Vec<PartId> = topics.flat_map(|(_, it)| it.values().copied()).collect();
-        parts.into_iter().for_each(|part| self.touch(part));
+        parts.into_iter().for_each(|part| self.mark_stale(part));
     }
 
     /// Reserves capacity for `size` partitions, which are added over several turns. Growing a hash
@@ -148,14 +161,11 @@ impl Session {
         self.parts.get(part)
     }
 
-    /// Adds or updates a partition and queues it for reading. Returns false if the session is full.
+    /// Adds or updates a partition. Returns false if the session is full.
     pub fn put(&mut self, topic: &Arc<SessionTopic>, index: i32, position: Position) -> bool {
         let indexes = self.by_name.get(topic);
         if let Some(&part) = indexes.and_then(|indexes| indexes.get(&index)) {
-            if let Some(cached) = self.parts.get_mut(part) {
-                cached.position = position;
-            }
-            self.touch(part);
+            self.set_position(part, position);
             return true;
         }
         if self.parts.len() >= FETCH_SESSION_PARTITIONS_MAX {
@@ -177,6 +187,30 @@ impl Session {
         true
     }
 
+    /// Queues a partition for a read at a new position. A consumer that has caught up needs none,
+    /// because the watch of the last read still holds.
+    fn set_position(&mut self, part: PartId, position: Position) {
+        let Some(cached) = self.parts.get_mut(part) else {
+            return;
+        };
+        let before = std::mem::replace(&mut cached.position, position);
+        let high_watermark = cached.last_sent.map(|it| it.0).filter(|it| *it >= 0);
+        let has_caught_up =
+            high_watermark == Some(position.offset) && before.leader_epoch == position.leader_epoch;
+        if !has_caught_up || cached.is_stale || self.is_pipelined {
+            self.touch(part);
+        } else if let Some(queue_key) = cached.queue_key.take() {
+            self.read_queue.remove(queue_key);
+        }
+    }
+
+    fn mark_stale(&mut self, part: PartId) {
+        if let Some(cached) = self.parts.get_mut(part) {
+            cached.is_stale = true;
+        }
+        self.touch(part);
+    }
+
     /// Removes a partition. Returns where it may be watched.
     pub fn forget(&mut self, topic: &SessionTopic, index: i32) -> Option<(ShardId, StreamId)> {
         let indexes = self.by_name.get_mut(topic)?;
@@ -186,7 +220,7 @@ impl Session {
         }
         let cached = self.parts.remove(part)?;
         if let Some(queue_key) = cached.queue_key {
-            self.read_queue.remove(&queue_key);
+            self.read_queue.remove(queue_key);
         }
         let location = cached.location?;
         self.by_stream.remove(&location);
@@ -214,12 +248,10 @@ impl Session {
     pub fn changed(&mut self, owner: ShardId, streams: &[StreamId]) -> Vec<PartId> {
         // All lookups come first, so that their cache misses overlap.
         let find = |stream: &StreamId| self.by_stream.get(&(owner, *stream)).copied();
-        let parts: Vec<PartId> = streams.iter().filter_map(find).collect();
+        let mut parts = Vec::with_capacity(streams.len());
+        parts.extend(streams.iter().filter_map(find));
         for &part in &parts {
-            if let Some(cached) = self.parts.get_mut(part) {
-                cached.is_stale = true;
-            }
-            self.touch(part);
+            self.mark_stale(part);
         }
         parts
     }
@@ -228,16 +260,16 @@ impl Session {
     pub fn due(&self, from: u64, limit: usize) -> (Vec<PartId>, u64) {
         let mut next = from;
         let mut parts = Vec::with_capacity(limit.min(self.read_queue.len()));
-        for (queue_key, part) in self.read_queue.range(from..).take(limit) {
+        for (queue_key, part) in self.read_queue.starting_at(from).take(limit) {
             next = queue_key + 1;
-            parts.push(*part);
+            parts.push(part);
         }
         (parts, next)
     }
 
     /// Returns true if the read queue has partitions at or after key `from`.
     pub fn is_due(&self, from: u64) -> bool {
-        self.read_queue.range(from..).next().is_some()
+        self.read_queue.reaches(from)
     }
 
     /// Records a partition's result, and returns true if an incremental reply must include it.
@@ -255,7 +287,7 @@ impl Session {
         if (!waits || sent || summary.failed)
             && let Some(queue_key) = cached.queue_key.take()
         {
-            self.read_queue.remove(&queue_key);
+            self.read_queue.remove(queue_key);
         }
         if waits {
             self.touch(part);
@@ -268,15 +300,13 @@ impl Session {
         if let Some(cached) = self.parts.get_mut(part)
             && cached.queue_key.is_none()
         {
-            cached.queue_key = Some(self.next_key);
-            self.read_queue.insert(self.next_key, part);
-            self.next_key += 1;
+            cached.queue_key = Some(self.read_queue.push(part));
         }
     }
 
     /// Returns the shards that may be watching partitions of this session.
-    pub fn watching_shards(&self) -> Vec<ShardId> {
-        self.owners.iter().copied().collect()
+    pub fn watching_shards(&self) -> impl Iterator<Item = ShardId> {
+        self.owners.iter().copied()
     }
 }
 

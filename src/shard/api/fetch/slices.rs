@@ -7,7 +7,7 @@
 //! predecessor.
 
 use crate::api::calls::Call;
-use crate::api::fields::text;
+use crate::api::error::ApiError;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{FetchPart, PartIndex};
@@ -15,14 +15,13 @@ use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
 use thalweg_base::stages::Stage;
-use thalweg_base::{ShardId, Ticks};
-use thalweg_wire::codes::SET_ASIDE;
-use thalweg_wire::messages::TopicName;
-use thalweg_wire::messages::fetch_request::FetchPartition;
+use thalweg_cluster::Topic;
+use thalweg_wire::fetch_request::FetchPartition;
 use thalweg_wire::{ErrorCode, fetch_reply};
 
-use super::call::{FetchCall, Part};
+use super::call::{FetchCall, Outcome, Part};
 use super::incremental::{position_of, read_request};
+use super::kept::{KeptFetch, Lookup};
 use super::racks::ClientRack;
 use super::reply::ReplyBuilder;
 use super::unprocessed::{RequestItem, Unread};
@@ -66,7 +65,7 @@ impl Shard {
             session.is_some_and(|session| cursor.is_due(session))
         });
         let now = self.turn.now.ticks;
-        if !call.is_scanning() && !call.has_unsent() && !is_due {
+        if !call.is_scanning() && !call.has_unsent() && !is_due && call.changed.is_empty() {
             return self.clients.enter_stage(&call.context, Stage::Wait, now);
         }
         self.clients.enter_stage(&call.context, Stage::Queue, now);
@@ -100,20 +99,12 @@ impl Shard {
                 return self.fail_fetch(call.context, error);
             }
         }
-        let unsent = call.owners.iter().filter(|(_, state)| state.has_unsent());
-        let unsent: Vec<ShardId> = unsent.map(|(owner, _)| *owner).collect();
-        self.requests.calls.open(token, Call::Fetch(call));
-        for owner in &unsent {
-            self.read_from_owner(token, *owner);
-        }
-        if unsent.is_empty() {
-            self.continue_fetch(token);
-        }
+        self.read_from_owners(token, call);
     }
 
     /// Releases the memory, waits and session of a fetch whose client has disconnected.
     fn abandon_fetch(&mut self, token: Token, call: FetchCall) {
-        call.end_watches(&mut self.turn, token);
+        call.cancel_waits(&mut self.turn, token);
         drop(call.reserved);
         if let Some(cursor) = &call.session {
             self.end_session(cursor.id);
@@ -121,22 +112,26 @@ impl Shard {
     }
 
     /// Adds the next slice of partitions to the fetch: first from the request, then from the
-    /// session's due partitions.
+    /// partitions that are due in its session or have changed.
     ///
     /// # Errors
     /// See `read_into_session`.
     pub(super) fn add_partitions(&mut self, call: &mut FetchCall) -> Result<(), ErrorCode> {
-        call.readable = None;
-        match call.session {
-            None => call.read_parts(&self.metadata, self.turn.now.ticks),
-            Some(_) if !call.unread.is_empty() => self.read_into_session(call)?,
-            Some(_) => {}
-        }
-        if call.unread.is_empty() {
+        if !call.unread.is_empty() {
+            if call.session.is_some() {
+                self.read_into_session(call)?;
+            } else {
+                let kept = call.kept.and_then(|id| self.requests.kept.get_mut(id));
+                call.read_parts(&self.metadata, kept);
+            }
+            if !call.unread.is_empty() {
+                return Ok(());
+            }
             // Free the parsed request's allocations, because the fetch may wait for a long time.
             call.unread = Unread::default();
-            call.add_due(&self.metadata, &self.requests.sessions);
         }
+        call.add_due(&self.metadata, &self.requests.sessions);
+        call.add_changed();
         Ok(())
     }
 
@@ -172,56 +167,91 @@ impl Shard {
 }
 
 impl FetchCall {
-    fn read_parts(&mut self, metadata: &MetadataCopy, now: Ticks) {
-        let may_wait = self.deadline > now;
-        for _ in 0..FETCH_PARTITIONS_PER_TURN_MAX {
-            match self.unread.next() {
-                Some(RequestItem::Topic(name, id)) => {
-                    let name = if may_wait {
-                        // Copy the name: a slice would pin the whole receive buffer during the
-                        // wait.
-                        TopicName(text(&name))
-                    } else {
-                        name
-                    };
-                    self.topics.push((name, id));
+    /// Adds the next slice of a sessionless request.
+    fn read_parts(&mut self, metadata: &MetadataCopy, mut kept: Option<&mut KeptFetch>) {
+        let mut left = FETCH_PARTITIONS_PER_TURN_MAX;
+        while left > 0 {
+            if self.unread.partitions.len() == 0 {
+                let Some(RequestItem::Topic(name, id)) = self.unread.next() else {
+                    return;
+                };
+                self.topics.push((name, id));
+                left -= 1;
+                continue;
+            }
+            let found = self.find_topic(metadata, self.topics.len() - 1);
+            while left > 0
+                && let Some(partition) = self.unread.partitions.next()
+            {
+                left -= 1;
+                let added = match &found {
+                    Ok(topic) => self.add_part(metadata, topic, &partition, kept.as_deref_mut()),
+                    Err(error) => Err(error.clone()),
+                };
+                if let Err(error) = added {
+                    self.push_part(partition.partition, Outcome::Pending);
+                    self.set_outcome(PartIndex(self.parts.len() as u32 - 1), Err(error));
                 }
-                Some(RequestItem::Partition(partition)) => self.add_part(metadata, &partition),
-                // Forgotten topics apply only to sessions.
-                Some(RequestItem::Forgotten(_)) => {}
-                None => return,
             }
         }
     }
 
-    /// Adds a partition of the last topic.
-    fn add_part(&mut self, metadata: &MetadataCopy, partition: &FetchPartition) {
-        let topic = self.topics.len() - 1;
+    /// Adds a partition of the last topic: as a read for its owner, or with its kept result.
+    #[inline]
+    fn add_part(
+        &mut self,
+        metadata: &MetadataCopy,
+        topic: &Topic,
+        partition: &FetchPartition,
+        kept: Option<&mut KeptFetch>,
+    ) -> Result<(), ApiError> {
+        let index = partition.partition;
+        let place = PartIndex(self.parts.len() as u32);
+        let params = read_request(position_of(partition), self.isolation);
         let version = self.context.to.version;
-        let found = self.find_topic(metadata, topic).and_then(|found| {
-            let index = partition.partition;
-            match partition.unknown_tagged_fields.get(&SET_ASIDE) {
-                None => metadata.readable_partition(found, index, version, self.any_replica),
-                Some(address) => metadata.set_aside_copy(found, index, address),
+        let locate = || match &partition.set_aside {
+            None => metadata.readable_partition(topic, index, version, self.any_replica),
+            Some(address) => metadata.set_aside_copy(topic, index, address),
+        };
+        let lookup = match kept.filter(|_| partition.set_aside.is_none()) {
+            Some(kept) => kept.look_up((topic.id, index), place, params, locate)?,
+            None => locate().map(|it| Lookup::Read(it.shard, it.stream))?,
+        };
+        match lookup {
+            Lookup::Idle(owner, offsets) => {
+                // Steering counts the owners of idle partitions too.
+                self.owners.get_or_insert(owner);
+                self.push_part(index, Outcome::Idle(offsets));
             }
-        });
-        let part_index = PartIndex(self.parts.len() as u32);
-        self.parts.push(Part {
-            topic,
-            index: partition.partition,
-            outcome: None,
-        });
-        match found {
-            Ok(location) => {
-                let part = FetchPart {
-                    place: part_index,
-                    stream: location.stream,
-                    ask: read_request(position_of(partition), self.isolation),
-                };
-                self.owner_mut(location.shard).parts.push(part);
+            Lookup::Read(owner, stream) => {
+                let reads = &mut self.owners.get_or_insert(owner).parts;
+                reads.push(FetchPart {
+                    place,
+                    stream,
+                    ask: params,
+                });
+                self.push_part(index, Outcome::Pending);
             }
-            Err(error) => self.set_outcome(part_index, Err(error)),
         }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn push_part(&mut self, index: i32, outcome: Outcome) {
+        self.parts.push(Part {
+            topic: self.topics.len() - 1,
+            index,
+            outcome,
+        });
+    }
+
+    /// Schedules the reads of changed partitions in request order, in which the limits apply.
+    fn add_changed(&mut self) {
+        self.changed.sort_unstable_by_key(|(_, read)| read.place);
+        for (owner, read) in &self.changed {
+            self.owners.get_or_insert(*owner).parts.push(*read);
+        }
+        self.changed.clear();
     }
 
     /// Reserves memory and pauses the connection while the request is parsed over several turns.

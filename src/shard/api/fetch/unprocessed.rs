@@ -4,17 +4,17 @@ use std::vec;
 
 use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
 use thalweg_cluster::Uuid;
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use thalweg_wire::messages::{FetchRequest, TopicName};
+use thalweg_wire::fetch_request::{FetchBody, FetchPartition, FetchTopic};
+use thalweg_wire::messages::TopicName;
 
 /// The unprocessed remainder of a Fetch request.
 #[derive(Debug, Default)]
 pub struct Unread {
-    topics: vec::IntoIter<FetchTopic>,
+    topics: vec::IntoIter<FetchTopic<FetchPartition>>,
     /// The remaining partitions of the current topic.
-    partitions: vec::IntoIter<FetchPartition>,
+    pub partitions: vec::IntoIter<FetchPartition>,
     /// The topics to remove from the session (`forgotten_topics_data`).
-    forgotten: vec::IntoIter<ForgottenTopic>,
+    forgotten: vec::IntoIter<FetchTopic<i32>>,
     forgotten_partitions: vec::IntoIter<i32>,
 }
 
@@ -28,8 +28,8 @@ pub enum RequestItem {
 
 impl Unread {
     /// Wraps a whole request. Forgotten topics are kept only if `is_incremental`.
-    pub fn of(request: FetchRequest, is_incremental: bool) -> Self {
-        let mut forgotten = request.forgotten_topics_data;
+    pub fn of(request: FetchBody, is_incremental: bool) -> Self {
+        let mut forgotten = request.forgotten_topics;
         forgotten.retain(|topic| is_incremental && topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
         Self {
             topics: request.topics.into_iter(),
@@ -47,6 +47,7 @@ impl Unread {
 impl Iterator for Unread {
     type Item = RequestItem;
 
+    #[inline]
     fn next(&mut self) -> Option<RequestItem> {
         if let Some(partition) = self.partitions.next() {
             return Some(RequestItem::Partition(partition));

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::vec;
 
 use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::clients::Clients;
 use crate::connection::client_row::ClientRow;
+use crate::connection::request_memory::RequestMemory;
 use crate::connection::slots::Slot;
 use crate::message::{AckWait, MirrorPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
@@ -16,11 +16,13 @@ use crate::reservation::Reservation;
 use thalweg_base::activity::TopicCounts;
 use thalweg_base::stages::{AppendStages, Stage};
 use thalweg_base::{ShardId, Ticks};
-use thalweg_cluster::{PartitionLocation, Uuid};
+use thalweg_cluster::PartitionLocation;
 use thalweg_log::{Appended, MirrorCheck, Offset};
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::TopicName;
-use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::produce_request::{ProduceBody, ProducedPartition};
+
+/// The memory of the completed calls that a shard keeps for reuse.
+const SPARE_BYTES_MAX: usize = 256 << 10;
 
 /// A Produce that waits for the shards that own its partitions.
 #[derive(Debug)]
@@ -28,21 +30,77 @@ pub struct ProduceCall {
     pub context: RequestContext,
     /// The slot that identifies the request's timing. With acks=0, `context` has none.
     pub timed_slot: Option<Slot>,
-    pub topics: Vec<(TopicName, Uuid)>,
-    /// The partitions in request order, so those of one topic are adjacent.
+    pub request: ProduceBody,
+    /// The state of each of `request.partitions` that has been validated.
     pub parts: Vec<Part>,
     /// The number of outstanding replies from owning shards.
     pub missing: usize,
-    /// The batches not yet forwarded to their owners.
-    pub unread: Unread,
+    /// The topics that authorization has refused.
+    pub refused: RefusedTopics,
+    pub wait: AckWait,
+    /// The transactional id of the request, which its batches share.
+    pub transaction: Option<Arc<str>>,
     /// The memory of the request, whose batches are slices of its frame.
-    pub _reserved: Reservation,
+    reserved: Reservation,
+}
+
+/// Completed calls, whose lists the next requests fill without allocating.
+#[derive(Debug, Default)]
+pub struct SpareCalls {
+    /// Each call with its memory.
+    calls: Vec<(Box<ProduceCall>, usize)>,
+    bytes: usize,
+}
+
+impl SpareCalls {
+    /// Returns a call for a new request, and charges the request to `memory`.
+    #[inline]
+    pub fn take(&mut self, context: RequestContext, memory: &RequestMemory) -> Box<ProduceCall> {
+        let Some((mut call, bytes)) = self.calls.pop() else {
+            return Box::new(ProduceCall {
+                context,
+                timed_slot: context.slot,
+                request: ProduceBody::default(),
+                parts: Vec::new(),
+                missing: 0,
+                refused: RefusedTopics::new(),
+                wait: AckWait::Nothing,
+                transaction: None,
+                reserved: memory.reserve_produce(context.bytes),
+            });
+        };
+        self.bytes -= bytes;
+        call.context = context;
+        call.timed_slot = context.slot;
+        call.reserved.grow(context.bytes);
+        call
+    }
+
+    /// Releases the request memory of a completed call, and keeps the call within the limit.
+    #[inline]
+    pub fn put(&mut self, mut call: Box<ProduceCall>) {
+        assert!(call.is_complete(), "{call:?} is reused too early");
+        let parts_bytes = call.parts.capacity() * size_of::<Part>();
+        let bytes = size_of::<ProduceCall>() + parts_bytes + call.request.allocated_bytes();
+        if self.bytes + bytes <= SPARE_BYTES_MAX && call.refused.is_empty() {
+            call.parts.clear();
+            call.transaction = None;
+            call.reserved.resize(0);
+            self.bytes += bytes;
+            self.calls.push((call, bytes));
+        }
+    }
 }
 
 impl ProduceCall {
-    /// Returns true if some batches have not been validated and forwarded yet.
+    /// Returns the first partition that has not been validated and forwarded yet.
+    #[inline]
+    pub fn next_unread(&self) -> Option<ProducedPartition> {
+        self.request.partitions.get(self.parts.len()).copied()
+    }
+
     pub fn has_unread(&self) -> bool {
-        self.unread.partitions.len() + self.unread.topics.len() > 0
+        self.next_unread().is_some()
     }
 
     /// Returns true once all batches are forwarded and every owner has replied.
@@ -66,9 +124,9 @@ impl ProduceCall {
         metadata: &MetadataCopy,
         mut client: Option<&mut ClientRow>,
     ) {
-        for parts in self.parts.chunk_by(|a, b| a.topic == b.topic) {
+        for (position, topic) in self.request.topics.iter().enumerate() {
             let mut counts = TopicCounts::default();
-            for part in parts {
+            for part in &self.parts[topic.partitions.clone()] {
                 match &part.outcome {
                     Some(Ok(appended)) if appended.duplicate => {}
                     Some(Ok(_)) => {
@@ -78,8 +136,8 @@ impl ProduceCall {
                     Some(Err(_)) | None => counts.errors += 1,
                 }
             }
-            let (name, id) = &self.topics[parts[0].topic];
-            traffic.add(metadata, name, *id, counts, client.as_deref_mut());
+            let (name, id) = self.request.topic(position);
+            traffic.add(metadata, name, id, counts, client.as_deref_mut());
         }
     }
 
@@ -102,13 +160,21 @@ impl ProduceCall {
         // From here on, a response is only delayed until a new leader has taken over.
         timing.enter(Stage::Replicas, now);
         if let Some(part_index) = part_index {
-            let (name, id) = &self.topics[self.parts[part_index.0 as usize].topic];
-            timing.set_topic(name, *id);
+            let partition = &self.request.partitions[part_index.0 as usize];
+            let (name, id) = self.request.topic(partition.topic);
+            timing.set_topic(name, id);
         }
     }
 }
 
 impl Part {
+    pub fn refused(error: ApiError) -> Self {
+        Self {
+            outcome: Some(Err(error)),
+            ..Self::default()
+        }
+    }
+
     /// Returns true if the partition failed with NOT_LEADER_OR_FOLLOWER.
     pub fn is_led_elsewhere(&self) -> bool {
         let code = ErrorCode::NotLeaderOrFollower;
@@ -116,25 +182,9 @@ impl Part {
     }
 }
 
-/// The part of a request that was not forwarded yet.
-#[derive(Debug)]
-pub struct Unread {
-    pub acks: i16,
-    /// The topics that authorization has refused.
-    pub refused: RefusedTopics,
-    pub wait: AckWait,
-    /// The transactional id of the request.
-    pub transaction: Option<Arc<str>>,
-    pub topics: vec::IntoIter<TopicProduceData>,
-    /// The remaining partitions of the current topic.
-    pub partitions: vec::IntoIter<PartitionProduceData>,
-}
-
-/// One partition of a Produce request.
-#[derive(Debug)]
+/// The state of one partition of a Produce request.
+#[derive(Debug, Default)]
 pub struct Part {
-    pub topic: usize,
-    pub index: i32,
     /// The records and the size of the batch as the client sent it; 0 if it is invalid.
     pub records: u32,
     pub bytes: u32,
@@ -146,7 +196,7 @@ pub struct Part {
 /// A mirror append that is being validated, or waits for the shards that own its partitions.
 #[derive(Debug)]
 pub struct MirrorCall {
-    pub produce: ProduceCall,
+    pub produce: Box<ProduceCall>,
     pub until: Ticks,
     /// The validation of the last of `produce.parts`, if it is unfinished.
     pub check: Option<(PartitionLocation, MirrorCheck)>,

@@ -17,7 +17,7 @@ use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_PER_LOT_MAX};
 use thalweg_log::LogError;
 
 use super::call::ProduceCall;
-use super::{Slice, push_batch, send_to_owners};
+use super::slice::{Slice, batches_of};
 
 /// The queue and memory accounting of batch recompression.
 #[derive(Debug)]
@@ -101,8 +101,10 @@ impl Shard {
         }
         let by_owner = std::mem::take(&mut converted.ready);
         call.missing += by_owner.len();
-        let wait = call.unread.wait;
-        send_to_owners(&mut self.turn, token, context.connection, by_owner, wait);
+        let wait = call.wait;
+        for (owner, parts) in by_owner {
+            self.append_on(owner, token, context.connection, parts, wait);
+        }
         if converted.waiting.is_empty() {
             self.slice_converted(token);
         } else {
@@ -181,7 +183,7 @@ fn convert(mut batches: Conversions, decompressed_max: ByteCount) -> Conversions
                 }
             }
         }
-        push_batch(&mut batches.ready, owner, part);
+        batches_of(&mut batches.ready, owner, &mut Vec::new()).push(part);
     }
     batches
 }

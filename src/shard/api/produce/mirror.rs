@@ -6,67 +6,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::authorize::RefusedTopics;
 use crate::api::calls::Call;
 use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
-use crate::message::{
-    AckWait, Message, MirrorMessage, MirrorPart, PartIndex, RequestContext, Results,
-};
+use crate::message::{Message, MirrorMessage, MirrorPart, PartIndex, Results};
 use crate::metadata::MetadataCopy;
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use thalweg_base::stages::AppendStages;
-use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_base::{ShardId, Ticks};
 use thalweg_log::{Appended, LogError, MirrorCheck, MirrorError};
-use thalweg_wire::messages::ProduceRequest;
-use thalweg_wire::messages::produce_request::PartitionProduceData;
-use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
-use thalweg_wire::produce_reply::{self, TopicReply};
+use thalweg_wire::mirror::MirrorAppend;
+use thalweg_wire::produce_reply;
+use thalweg_wire::produce_request::ProducedPartition;
 
-use super::call::{MirrorCall, Part, ProduceCall, SentPart, Unread};
-use super::{PART_BYTES, check_part, partition_reply};
+use super::call::{MirrorCall, Part, ProduceCall, SentPart};
+use super::slice::{PART_BYTES, writable_partition};
 
 /// Mirror appends grouped by owning shard.
 type ByOwner = BTreeMap<ShardId, Vec<MirrorPart>>;
 
-/// Returns true for a mirror append. Without its tagged field, `acks=-2` is invalid, as in Kafka.
-#[inline]
-pub fn is_mirror_append(request: &ProduceRequest) -> bool {
-    let has_field =
-        |it: &PartitionProduceData| it.unknown_tagged_fields.contains_key(&MIRROR_APPEND);
-    request.acks == MIRROR_ACKS
-        && (request.topic_data.iter()).any(|topic| topic.partition_data.iter().any(has_field))
-}
-
 impl Shard {
     #[inline(never)]
-    pub(super) fn append_mirrored(
-        &mut self,
-        context: RequestContext,
-        request: ProduceRequest,
-        refused: RefusedTopics,
-    ) {
-        let timeout = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let until = self.turn.now.ticks + timeout;
-        let memory = &self.clients.connections.request_memory;
-        let produce = ProduceCall {
-            context,
-            timed_slot: context.slot,
-            topics: Vec::with_capacity(request.topic_data.len()),
-            parts: Vec::new(),
-            missing: 0,
-            _reserved: memory.reserve_produce(context.bytes),
-            unread: Unread {
-                acks: -1,
-                refused,
-                wait: AckWait::Replicas(until),
-                transaction: None,
-                topics: request.topic_data.into_iter(),
-                partitions: Vec::new().into_iter(),
-            },
-        };
+    pub(super) fn append_mirrored(&mut self, produce: Box<ProduceCall>, until: Ticks) {
         let call = Box::new(MirrorCall {
             produce,
             until,
@@ -137,26 +100,12 @@ impl Shard {
             let client = self.clients.client_row(produce.context.connection);
             produce.count_traffic(traffic, &self.metadata, client);
         }
-        let mut next = 0;
-        let topics = produce
-            .topics
-            .iter()
-            .enumerate()
-            .map(|(topic, (name, id))| {
-                let first = next;
-                next += produce.parts[first..].partition_point(|part| part.topic == topic);
-                let partitions = (first..next).map(move |index| {
-                    let mut reply = partition_reply(&produce.parts[index]);
-                    let log_end = call.log_ends.get(&PartIndex(index as u32));
-                    reply.base_offset = log_end.map_or(reply.base_offset, |end| end.0);
-                    reply
-                });
-                TopicReply {
-                    name,
-                    id: id.into_bytes(),
-                    partitions,
-                }
-            });
+        let topics = produce.topic_replies(|position| {
+            let mut reply = produce.partition_reply(position);
+            let log_end = call.log_ends.get(&PartIndex(position as u32));
+            reply.base_offset = log_end.map_or(reply.base_offset, |end| end.0);
+            reply
+        });
         let frame = produce_reply::encode(produce.context.to, topics);
         self.send_frame(produce.context, frame);
     }
@@ -180,44 +129,29 @@ impl MirrorCall {
                 continue;
             }
             budget = budget.saturating_sub(PART_BYTES);
-            if let Some(partition) = self.produce.unread.partitions.next() {
-                self.add_part(metadata, partition);
-            } else if let Some(topic) = self.produce.unread.topics.next() {
-                self.produce.topics.push((topic.name, topic.topic_id));
-                self.produce.unread.partitions = topic.partition_data.into_iter();
-            } else {
+            let Some(partition) = self.produce.next_unread() else {
                 break;
-            }
+            };
+            self.add_part(metadata, &partition);
         }
         by_owner
     }
 
-    /// Adds a partition of the last topic, and starts its validation or refuses it.
-    fn add_part(&mut self, metadata: &MetadataCopy, partition: PartitionProduceData) {
-        let (topic, index) = (self.produce.topics.len() - 1, partition.index);
-        let (name, id) = &self.produce.topics[topic];
-        let found = match self.produce.unread.refused.get(&topic) {
-            Some(error) => Err(error.clone()),
-            None => metadata.find_topic(name, *id),
-        };
+    /// Adds the next partition, and starts its validation or refuses it.
+    fn add_part(&mut self, metadata: &MetadataCopy, partition: &ProducedPartition) {
+        let found = self.produce.find_topic(metadata, partition.topic);
         let check = found.and_then(|found| {
-            let location = check_part(metadata, found, index, self.produce.unread.acks)?;
-            let field = partition.unknown_tagged_fields.get(&MIRROR_APPEND);
-            let request = field
-                .and_then(|it| MirrorAppend::decode(it))
-                .ok_or_else(|| {
-                    invalid_request("the tagged field of the mirror append is missing or unknown")
-                })?;
-            let batches = partition.records.unwrap_or_default();
+            let location = writable_partition(metadata, found, partition.index)?;
+            let field = self.produce.request.mirror_append(partition);
+            let request = field.and_then(MirrorAppend::decode).ok_or_else(|| {
+                invalid_request("the tagged field of the mirror append is missing or unknown")
+            })?;
+            let batches = self.produce.request.shared_records(partition);
             Ok((location, MirrorCheck::new(request, batches)))
         });
         self.produce.parts.push(Part {
-            topic,
-            index,
-            records: 0,
-            bytes: 0,
-            converted_bytes: 0,
             outcome: check.as_ref().err().cloned().map(Err),
+            ..Part::default()
         });
         self.check = check.ok();
     }

@@ -6,101 +6,83 @@
 
 pub mod call;
 pub mod conversions;
-pub mod mirror;
+pub mod slice;
+
+mod mirror;
+mod reply;
 
 use bytes::Bytes;
 
-use crate::api::authorize::RefusedTopics;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::api::leader_hints::add_produce_leader_hints;
 use crate::clients::Clients;
 use crate::machine::Shard;
-use crate::message::{
-    AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, Results, TransactionOf,
-    Verification,
-};
-use crate::metadata::MetadataCopy;
+use crate::message::{AckWait, Message, ProducePart, RequestContext, Results};
 use crate::timers::{Token, TokenOwner};
-use crate::turn::Turn;
-use crate::view::BrokerView;
 use crate::workarounds::Workaround;
-use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::stages::AppendStages;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::{PartitionLocation, Topic};
-use thalweg_log::{Appended, Conversion, LogError};
+use thalweg_log::{Appended, LogError};
 use thalweg_runtime::ConnectionId;
-use thalweg_wire::batch::{CheckedBatch, Codec, check_produced};
-use thalweg_wire::messages::produce_request::PartitionProduceData;
-use thalweg_wire::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
-};
-use thalweg_wire::messages::{ProduceRequest, ProduceResponse};
-use thalweg_wire::produce_reply::{self, PartitionReply, TopicReply};
-use thalweg_wire::{ErrorCode, StrBytes};
+use thalweg_wire::{ErrorCode, RequestHeader};
 
-use call::{Part, ProduceCall, Unread};
-
-/// The first version that allows zstd batches (KIP-110).
-const ZSTD_SINCE: i16 = 7;
-
-/// The first version with TRANSACTION_ABORTABLE (KIP-890). In later versions the broker also adds
-/// partitions to transactions implicitly.
-const ABORTABLE_SINCE: i16 = 11;
-
-/// The fixed cost of a partition against the per-turn byte budget.
-const PART_BYTES: usize = 256;
-
-/// The batches of a Produce request that are forwarded in one turn.
-struct Slice {
-    by_owner: PartsByShard,
-    /// The batches that need recompression, in request order.
-    conversions: Vec<(PartIndex, Conversion)>,
-}
+use call::ProduceCall;
+use slice::ABORTABLE_SINCE;
 
 impl Shard {
-    pub(in crate::api) fn produce(
+    #[inline]
+    pub(in crate::api) fn decode_produce(
         &mut self,
-        mut context: RequestContext,
-        request: ProduceRequest,
-        refused: RefusedTopics,
+        context: RequestContext,
+        header: &RequestHeader,
+        body: Bytes,
     ) {
-        if mirror::is_mirror_append(&request) {
-            return self.append_mirrored(context, request, refused);
+        // A direct append must not overtake the messages of earlier requests to this shard.
+        self.deliver_local();
+        let mut call = self.new_produce_call(context);
+        match call.request.decode(header, body, ELEMENTS_PER_TURN_MAX) {
+            Ok(()) => self.produce(call, header.client_id.as_deref()),
+            Err(error) => {
+                self.offload_or_refuse(context, header, call.request.release_records(), error)
+            }
         }
-        let timed_slot = context.slot;
-        let disconnects = &self.requests.disconnects;
-        if request.acks == 0 {
-            expect_no_reply(&mut self.clients, &mut context);
-        } else if disconnects.is_due_at_produce(context.connection, self.turn.now.ticks) {
-            return self.disconnect_at(context);
-        }
-        let timeout = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let until = self.turn.now.ticks + timeout;
-        let topics = request.topic_data.iter();
-        let part_count = topics.map(|topic| topic.partition_data.len()).sum();
+    }
+
+    #[inline]
+    pub(in crate::api) fn new_produce_call(&mut self, context: RequestContext) -> Box<ProduceCall> {
         let memory = &self.clients.connections.request_memory;
-        let call = Box::new(ProduceCall {
-            context,
-            timed_slot,
-            topics: Vec::with_capacity(request.topic_data.len()),
-            parts: Vec::with_capacity(part_count),
-            missing: 0,
-            _reserved: memory.reserve_produce(context.bytes),
-            unread: Unread {
-                acks: request.acks,
-                refused,
-                wait: match request.acks {
-                    0 => AckWait::Nothing,
-                    1 => AckWait::Leader(until),
-                    _ => AckWait::Replicas(until),
-                },
-                transaction: request.transactional_id.map(|id| id.as_str().into()),
-                topics: request.topic_data.into_iter(),
-                partitions: Vec::new().into_iter(),
-            },
-        });
+        self.requests.spare_produces.take(context, memory)
+    }
+
+    /// Authorizes a decoded request, charges it to its quota, and forwards its first slice.
+    pub(in crate::api) fn produce(&mut self, mut call: Box<ProduceCall>, client_id: Option<&str>) {
+        if let Some(refused) = self.authorize_produce(call.context, &call.request) {
+            call.refused = refused;
+        }
+        // Like replication, the mirror is exempt: it copies the source's default quotas.
+        let is_mirror = call.request.is_mirror_append();
+        if !is_mirror || !call.refused.is_empty() {
+            self.charge_request(call.context, client_id);
+        }
+        let timeout = Span::millis(u64::try_from(call.request.timeout_ms).unwrap_or(0));
+        let until = self.turn.now.ticks + timeout;
+        call.parts.reserve_exact(call.request.partitions.len());
+        if is_mirror {
+            return self.append_mirrored(call, until);
+        }
+        call.wait = match call.request.acks {
+            0 => AckWait::Nothing,
+            1 => AckWait::Leader(until),
+            _ => AckWait::Replicas(until),
+        };
+        let disconnects = &self.requests.disconnects;
+        if call.wait == AckWait::Nothing {
+            expect_no_reply(&mut self.clients, &mut call.context);
+        } else if disconnects.is_due_at_produce(call.context.connection, self.turn.now.ticks) {
+            return self.disconnect_at(call.context);
+        }
+        call.transaction = call.request.transactional_id().map(Into::into);
         let token = self.turn.next_token(TokenOwner::Call);
         let first = true;
         self.forward_slice(token, call, first);
@@ -120,16 +102,19 @@ impl Shard {
 
     /// Forwards one slice to the owners.
     fn forward_slice(&mut self, token: Token, mut call: Box<ProduceCall>, first: bool) {
-        let slice = call.next_slice(&self.metadata);
-        let (by_owner, whole) = (&slice.by_owner, !call.has_unread());
+        let slice = &mut self.requests.produce_slice;
+        call.next_slice(&self.metadata, slice, &mut self.replicas.spare_parts);
+        let whole = !call.has_unread();
         let id = call.context.connection;
-        if first {
-            self.note_routed(id, by_owner.iter().map(|(owner, _)| *owner));
+        let owners = slice.by_owner.iter().map(|(owner, _)| *owner);
+        if first && self.clients.note_routed(id, owners, &self.turn) {
+            self.end_fetches_of(id);
         }
-        if !slice.conversions.is_empty() {
+        if !self.requests.produce_slice.conversions.is_empty() {
+            let slice = std::mem::take(&mut self.requests.produce_slice);
             return self.convert_slice(token, call, slice);
         }
-        call.missing += by_owner.len();
+        call.missing += self.requests.produce_slice.by_owner.len();
         if whole && call.missing == 0 {
             if !first {
                 self.clients.resume_decoding(id);
@@ -139,9 +124,11 @@ impl Shard {
         if whole {
             call.time_forwarded(&mut self.clients, self.turn.now.ticks);
         }
-        let wait = call.unread.wait;
+        let wait = call.wait;
         self.requests.calls.open(token, Call::Produce(call));
-        send_to_owners(&mut self.turn, token, id, slice.by_owner, wait);
+        while let Some((owner, parts)) = self.requests.produce_slice.by_owner.pop() {
+            self.append_on(owner, token, id, parts, wait);
+        }
         if !whole {
             self.requests.long.produces.push_back(token);
             self.clients.hold_decoding(id);
@@ -198,52 +185,28 @@ impl Shard {
         }
     }
 
-    pub(super) fn reply_to_produce(&mut self, call: &ProduceCall) {
-        if let Some(traffic) = &mut self.requests.topic_traffic {
-            let client = self.clients.client_row(call.context.connection);
-            call.count_traffic(traffic, &self.metadata, client);
+    /// Appends batches if this shard is their owner, and otherwise sends them there.
+    #[inline]
+    fn append_on(
+        &mut self,
+        owner: ShardId,
+        token: Token,
+        from: ConnectionId,
+        parts: Vec<ProducePart>,
+        wait: AckWait,
+    ) {
+        let connection = Some(from);
+        if owner == self.id {
+            (self.replicas).produce((owner, connection), token, parts, wait, &mut self.turn);
+        } else {
+            let message = Message::Produce {
+                token,
+                connection,
+                parts,
+                wait,
+            };
+            self.turn.send(owner, message);
         }
-        if call.context.slot.is_none() {
-            let timed = self.clients.connections.timed(call.context.connection);
-            if let Some(((stats, timings), slot)) = timed.zip(call.timed_slot) {
-                stats.on_appended(timings, slot, self.turn.now.ticks);
-            }
-            return call.complete_acks_zero(&mut self.clients);
-        }
-        if call.parts.iter().any(Part::is_led_elsewhere) {
-            return self.respond(call.context, &call.response_with_leader_hints(&self.view()));
-        }
-        let mut parts = &call.parts[..];
-        let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
-            let count = parts.iter().take_while(|part| part.topic == topic).count();
-            let (of_topic, others) = parts.split_at(count);
-            parts = others;
-            TopicReply {
-                name,
-                id: id.into_bytes(),
-                partitions: of_topic.iter().map(partition_reply),
-            }
-        });
-        let frame = produce_reply::encode(call.context.to, topics);
-        self.send_frame(call.context, frame);
-    }
-}
-
-fn send_to_owners(
-    turn: &mut Turn,
-    token: Token,
-    from: ConnectionId,
-    by_owner: PartsByShard,
-    wait: AckWait,
-) {
-    for (shard, parts) in by_owner {
-        let message = Message::Produce {
-            token,
-            connection: Some(from),
-            parts,
-            wait,
-        };
-        turn.send(shard, message);
     }
 }
 
@@ -255,226 +218,5 @@ fn expect_no_reply(clients: &mut Clients, context: &mut RequestContext) {
     if let Some(connection) = clients.connections.get_mut(context.connection) {
         connection.slots.fill(slot, Vec::new());
         connection.unacknowledged += 1;
-    }
-}
-
-fn check_part(
-    metadata: &MetadataCopy,
-    topic: &Topic,
-    index: i32,
-    acks: i16,
-) -> Result<PartitionLocation, ApiError> {
-    if !(-1..=1).contains(&acks) {
-        let message = format!("invalid acks {acks}: it can be -1 (all), 1 (leader) or 0 (none)");
-        return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
-    }
-    let location = metadata.led_partition(topic, index)?;
-    if topic.is_internal() {
-        let message = format!("Cannot append to internal topic {}", topic.name);
-        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
-    }
-    if metadata.is_leaderless(location.shard) {
-        let message = "the disk of this partition has failed; it has no leader until the \
-                           broker is restarted";
-        return Err(ApiError::new(ErrorCode::KafkaStorageError, message));
-    }
-    Ok(location)
-}
-
-impl ProduceCall {
-    /// Builds a Produce response with leader hints (KIP-951). This is rare, so it uses the slower
-    /// `kafka-protocol` encoder.
-    fn response_with_leader_hints(&self, view: &BrokerView<'_>) -> ProduceResponse {
-        let topics = self.topics.iter().enumerate().map(|(topic, (name, id))| {
-            let of_topic = self.parts.iter().filter(|part| part.topic == topic);
-            TopicProduceResponse::default()
-                .with_name(name.clone())
-                .with_topic_id(*id)
-                .with_partition_responses(of_topic.map(partition_response).collect())
-        });
-        let mut response = ProduceResponse::default().with_responses(topics.collect());
-        add_produce_leader_hints(view, self.context.connection, &mut response);
-        response
-    }
-
-    /// Validates the next batches: at least one, and otherwise up to `PRODUCE_BYTES_PER_TURN_MAX`.
-    fn next_slice(&mut self, metadata: &MetadataCopy) -> Slice {
-        let mut slice = Slice {
-            // The requests of a steered client have one owner.
-            by_owner: Vec::with_capacity(1),
-            conversions: Vec::new(),
-        };
-        let mut bytes = 0;
-        loop {
-            let Some(next) = self.unread.partitions.as_slice().first() else {
-                let Some(topic) = self.unread.topics.next() else {
-                    return slice;
-                };
-                self.topics.push((topic.name, topic.topic_id));
-                self.unread.partitions = topic.partition_data.into_iter();
-                continue;
-            };
-            // Partitions without records take time as well.
-            let more = PART_BYTES + next.records.as_ref().map_or(0, Bytes::len);
-            if bytes > 0 && bytes + more > PRODUCE_BYTES_PER_TURN_MAX.as_usize() {
-                break;
-            }
-            bytes += more;
-            if let Some(partition) = self.unread.partitions.next() {
-                self.add_batch(metadata, partition, &mut slice);
-            }
-        }
-        slice
-    }
-
-    fn add_batch(
-        &mut self,
-        metadata: &MetadataCopy,
-        partition: PartitionProduceData,
-        slice: &mut Slice,
-    ) {
-        let topic = self.topics.len() - 1;
-        let (name, id) = &self.topics[topic];
-        let found = match self.unread.refused.get(&topic) {
-            Some(error) => Err(error.clone()),
-            None => metadata.find_topic(name, *id),
-        };
-        let checked = found.and_then(|found| {
-            let location = check_part(metadata, found, partition.index, self.unread.acks)?;
-            let transaction = self.unread.transaction.as_ref();
-            let batch = check_batch(partition.records, self.context, transaction.is_some())?;
-            let configs = &metadata.topic_configs;
-            let conversion = configs.conversion(found, batch.codec);
-            let transaction = transaction.filter(|_| batch.header.is_transactional());
-            let unverified = transaction.map(|id| {
-                Box::new(TransactionOf {
-                    id: id.clone(),
-                    place: (found.name.clone(), partition.index),
-                    joins: self.context.to.version > ABORTABLE_SINCE,
-                    verification: Verification::Needed,
-                })
-            });
-            let part = ProducePart {
-                place: PartIndex(self.parts.len() as u32),
-                stream: location.stream,
-                batch,
-                unverified,
-            };
-            Ok((location.shard, part, conversion))
-        });
-        let mut part = Part {
-            topic,
-            index: partition.index,
-            records: 0,
-            bytes: 0,
-            converted_bytes: 0,
-            outcome: None,
-        };
-        match checked {
-            Ok((owner, valid, conversion)) => {
-                part.records = valid.batch.header.count.unsigned_abs();
-                part.bytes = valid.batch.bytes.len() as u32;
-                let conversion = conversion.map(|conversion| (valid.place, conversion));
-                slice.conversions.extend(conversion);
-                push_batch(&mut slice.by_owner, owner, valid);
-            }
-            Err(error) => part.outcome = Some(Err(error)),
-        }
-        self.parts.push(part);
-    }
-
-    /// Completes an acks=0 request. As in Kafka, an error closes the connection, because there is
-    /// no reply to report it.
-    fn complete_acks_zero(&self, clients: &mut Clients) {
-        let id = self.context.connection;
-        if let Some(connection) = clients.connections.get_mut(id) {
-            connection.unacknowledged -= 1;
-        }
-        let error = self.parts.iter().find_map(|part| match &part.outcome {
-            Some(Err(error)) => Some(error.code),
-            Some(Ok(_)) | None => None,
-        });
-        if let Some(code) = error {
-            let why = format!("a Produce request with acks=0 failed with {code}");
-            clients.connections.refuse(id, &why, false);
-        }
-        clients.connections.touch(id);
-    }
-}
-
-fn check_batch(
-    records: Option<Bytes>,
-    context: RequestContext,
-    transactional: bool,
-) -> Result<CheckedBatch, ApiError> {
-    let batch = check_produced(&records.unwrap_or_default())?;
-    if batch.header.is_transactional() && !transactional {
-        let message = "the batch is transactional, and the request has no transactional id";
-        let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        return Err(ApiError::new(code, message));
-    }
-    if batch.codec == Codec::Zstd && context.to.version < ZSTD_SINCE {
-        let message = "zstd needs Produce version 7 or later";
-        return Err(ApiError::new(
-            ErrorCode::UnsupportedCompressionType,
-            message,
-        ));
-    }
-    Ok(batch)
-}
-
-/// Adds a batch to the list of the shard `owner`, creating that if needed.
-#[inline]
-fn push_batch(by_owner: &mut PartsByShard, owner: ShardId, part: ProducePart) {
-    match by_owner.iter_mut().rfind(|(other, _)| *other == owner) {
-        Some((_, parts)) => parts.push(part),
-        None => by_owner.push((owner, vec![part])),
-    }
-}
-
-fn partition_response(part: &Part) -> PartitionProduceResponse {
-    let reply = partition_reply(part);
-    let text = reply
-        .message
-        .map(|text| StrBytes::from_string(text.to_owned()));
-    let blamed = reply.blamed_record.map(|record| {
-        BatchIndexAndErrorMessage::default()
-            .with_batch_index(record as i32)
-            .with_batch_index_error_message(text.clone())
-    });
-    PartitionProduceResponse::default()
-        .with_index(reply.index)
-        .with_error_code(reply.error.code())
-        .with_base_offset(reply.base_offset)
-        .with_log_append_time_ms(reply.log_append_time)
-        .with_log_start_offset(reply.log_start_offset)
-        .with_record_errors(blamed.into_iter().collect())
-        .with_error_message(text)
-}
-
-fn partition_reply(part: &Part) -> PartitionReply<'_> {
-    let blank = PartitionReply {
-        index: part.index,
-        error: ErrorCode::None,
-        base_offset: -1,
-        log_append_time: -1,
-        log_start_offset: -1,
-        blamed_record: None,
-        message: None,
-    };
-    match &part.outcome {
-        Some(Ok(appended)) => PartitionReply {
-            base_offset: appended.base_offset.0,
-            log_append_time: appended.log_append_time,
-            log_start_offset: appended.log_start.0,
-            ..blank
-        },
-        Some(Err(error)) => PartitionReply {
-            error: error.code,
-            blamed_record: error.record,
-            message: error.message.as_deref(),
-            ..blank
-        },
-        None => unreachable!("an owner left out a part"),
     }
 }

@@ -17,6 +17,7 @@ use crate::timers::{Timer, Token, TokenOwner};
 use thalweg_access::Principal;
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_access::sasl::{Exchange, Failure, Identity, Mechanism, SlowResult, Step};
+use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::{Quoted, Span};
 use thalweg_runtime::{ConnectionId, Errand, Secured, TlsFailure};
 use thalweg_wire::codes::SECURITY_PROTOCOL_TAG;
@@ -425,8 +426,9 @@ fn protocol_hint(frame: &Bytes, protocol: &'static str) -> Option<Bytes> {
     if !frame.starts_with(&(ApiKey::ApiVersions as i16).to_be_bytes()) {
         return None;
     }
-    let mut request = None;
-    let header = crate::api::decode(&mut frame.clone(), &mut request).ok()?;
+    let mut body = frame.clone();
+    let header = RequestHeader::parse(&mut body).ok()?;
+    let request = thalweg_wire::request::decode_short(&header, body, ELEMENTS_PER_TURN_MAX).ok()?;
     let Some(Request::ApiVersions(request)) = request else {
         return None;
     };

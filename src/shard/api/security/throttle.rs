@@ -23,7 +23,19 @@ const REPORT_INTERVAL: Span = Span::millis(100);
 
 impl Shard {
     /// Charges a request to its client's quotas of bytes and time.
-    pub(in crate::api) fn charge_request(&mut self, context: RequestContext, client_id: &str) {
+    #[inline]
+    pub(in crate::api) fn charge_request(
+        &mut self,
+        context: RequestContext,
+        client_id: Option<&str>,
+    ) {
+        if !self.metadata.access().quotas.is_empty() {
+            self.charge_to_quotas(context, client_id.unwrap_or_default());
+        }
+    }
+
+    #[inline(never)]
+    fn charge_to_quotas(&mut self, context: RequestContext, client_id: &str) {
         let id = context.connection;
         let Some(connection) = self.clients.connections.get_mut(id) else {
             return;
@@ -116,6 +128,14 @@ impl Shard {
         let time_ms = until.since(self.turn.now.ticks).0.div_ceil(1_000_000);
         let time_ms = i32::try_from(time_ms).unwrap_or(i32::MAX);
         throttle::with_throttle_time(context.to, pieces, time_ms)
+    }
+
+    /// Returns whether a response on this connection must carry a throttle time.
+    #[inline]
+    pub(in crate::api) fn is_throttled(&self, id: ConnectionId) -> bool {
+        let connection = || self.clients.connections.get(id);
+        !self.metadata.access().quotas.is_empty()
+            && connection().is_some_and(|it| it.access.throttled_until.is_some())
     }
 
     /// Returns the most record bytes that the client's quota allows in one Fetch or ShareFetch. It

@@ -405,3 +405,69 @@ fn records_evicted_from_the_cache_are_read_from_disk() {
     let socket = broker.connect();
     assert_eq!(broker.values(socket, "t", 1), expected);
 }
+
+#[test]
+fn with_many_shards_the_owners_together_read_no_more_than_max_bytes() {
+    const MAX_BYTES: usize = 1 << 20;
+    for shards in [1, 8, 32] {
+        let mut broker = Broker::start(shards);
+        broker.create_topic("t", 32);
+        let socket = broker.connect();
+        let batch = batch_of(&[7; 4_000]);
+        let mut append = produce_of("t", 0, -1, batch.clone());
+        for index in 1..32 {
+            (append.topic_data).extend(produce_of("t", index, -1, batch.clone()).topic_data);
+        }
+        for _ in 0..40 {
+            broker.call(socket, &append, 9);
+        }
+        let request = fetch_of(&Vec::from_iter((0..32).map(|it| ("t", it, 0))), 500, 1);
+
+        let response = broker.call(socket, &request.with_max_bytes(MAX_BYTES as i32), 11);
+
+        let parts = response.responses.iter().flat_map(|it| &it.partitions);
+        let sent: usize = parts.flat_map(|it| &it.records).map(Bytes::len).sum();
+        let owners = (0..shards).filter_map(|it| broker.world.machine(ShardId(it)));
+        let read: u64 = owners
+            .map(|it| it.parts().replicas.fetch_counts.cached_bytes)
+            .sum();
+        println!("{shards} shards: {read} bytes read, {sent} sent");
+        assert_eq!(read, sent as u64);
+        assert!((MAX_BYTES * 9 / 10..=MAX_BYTES).contains(&sent));
+    }
+}
+
+#[test]
+fn however_records_lie_on_the_shards_a_response_has_all_or_is_at_least_half_full() {
+    const MAX_BYTES: usize = 512 << 10;
+    let mut random = thalweg_base::random::Random::for_fuzz("shares");
+    let mut broker = Broker::start(8);
+    broker.create_topic("t", 24);
+    let socket = broker.connect();
+    let mut ends = [0; 24];
+    for _ in 0..thalweg_base::random::fuzz_runs(60) {
+        let parts = Vec::from_iter((0..).zip(ends).map(|(index, end)| ("t", index, end)));
+        let mut available = 0;
+        for _ in 0..=random.below(8) {
+            let index = random.below(24) as usize;
+            let value = vec![7; [100, 100, 20_000, 90_000][random.below(4) as usize]];
+            for _ in 0..=random.below(4) {
+                broker.produce(socket, "t", index as i32, &value);
+                ends[index] += 1;
+                available += batch_of(&value).len();
+            }
+        }
+        broker.advance(Span::millis(2));
+        let min_bytes = [0, 1, 1, 400_000][random.below(4) as usize];
+        let request = fetch_of(&parts, 100, min_bytes as i32)
+            .with_max_bytes(MAX_BYTES as i32)
+            .with_session_epoch(-(random.below(2) as i32));
+
+        let response = broker.call(socket, &request, 11);
+
+        let parts = response.responses.iter().flat_map(|it| &it.partitions);
+        let sent: usize = parts.flat_map(|it| &it.records).map(Bytes::len).sum();
+        let least = available.min(usize::max(min_bytes, MAX_BYTES / 2));
+        assert!((least..=MAX_BYTES).contains(&sent), "{sent} of {available}");
+    }
+}

@@ -20,6 +20,7 @@ mod group_lag;
 mod groups;
 mod hostile;
 mod join_group;
+mod kept_fetches;
 mod large_responses;
 mod limits;
 mod listener_updates;

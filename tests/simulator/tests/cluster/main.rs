@@ -28,6 +28,7 @@ mod handshake;
 mod healing;
 mod identity;
 mod isolated;
+mod kept_fetches;
 mod leader_transfer;
 mod link_traffic;
 mod links;

@@ -126,7 +126,7 @@ fn a_change_requeues_a_partition_unless_it_was_forgotten() {
     assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), []);
     assert_eq!(due(&session), [0; 0]);
     assert_eq!(session.len(), 1);
-    assert_eq!(session.watching_shards(), [ShardId(1)]);
+    assert_eq!(Vec::from_iter(session.watching_shards()), [ShardId(1)]);
 }
 
 #[test]
