@@ -4,7 +4,8 @@
 step presets      rotating 120 alone python,release 'every preset of loadgen runs and loses no record'
 step results_page rotating  90 alone java,release 'the results page has floors, retention, a chart over time and the Java client'
 step cold_replay  rotating  60 alone java 'the preset replay empties the caches of Thalweg and of Kafka'
-step instructions rotating 120 idle  valgrind,release 'instructions per batch are within 5 % of the recorded ones'
+step instructions rotating 120 idle  valgrind,release 'instructions per batch are within 3 % of the recorded ones'
+step instruction_guard ci   60 shared valgrind 'the same in the build of the tests'
 step own_workload ci        60 shared python3 'a workload file works in each command of loadgen, with HTML reports'
 step slow_broker  rotating 120 alone python3,java "behind a slow broker, loadgen's requests grow as those of Apache's producer do"
 step cross_check  rotating 180 alone python3,java,go 'three clients run the pipeline on Thalweg and on Kafka'
@@ -88,3 +89,7 @@ load_with_kills() {
 
 # Counted by callgrind, so that what else runs on the machine makes no difference.
 step_instructions() { cargo bench "${TRIED[@]}"; }
+
+step_instruction_guard() {
+    cargo test "${TESTED[@]}" --bench instructions -- --bench ${THALWEG_RECORD:+--record}
+}
