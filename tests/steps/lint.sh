@@ -45,7 +45,7 @@ step_python_lint() {
 step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
         tests/run .ci/run tests/runner/fake_run \
-        tuning/packages/debian/preinst
+        tuning/packages/debian/preinst tuning/packages/profile-guided
 }
 
 step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader ./fixed_rate); }

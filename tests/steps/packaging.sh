@@ -5,6 +5,7 @@ step testcontainers rotating   90 shared root,python,java,go,kafkajs "Testcontai
 step installed      rotating   90 shared root,python,zstd,rpmbuild,release 'packages install, start, upgrade and purge'
 step crates         rotating   30 shared - 'the crates can be packaged, without broken links'
 step container      long     1200 shared - 'the documented Docker commands build, run and stop the image'
+step profile_guided long     3600 alone  - 'a profile-guided build succeeds, and its broker runs'
 
 # Each module's container, and a client in its language.
 step_testcontainers() {
@@ -52,6 +53,12 @@ step_installed() {
     tests/installed/rpm.sh "$SCRATCH/other-machine" "$built"/*.rpm || return 1
     tests/installed/package.sh "$SCRATCH/machine" "$built"/*.deb $kept/data.tar.zst \
         "$CACHE/venv/bin/python" tests/clients/kept_data.py {} $kept/expected.json
+}
+
+step_profile_guided() {
+    local programs
+    [ -n "${LLVM_PROFDATA:-}" ] || skip 'needs LLVM_PROFDATA' || return
+    programs=$(tuning/packages/profile-guided) && "$programs/thalweg" --version
 }
 
 # By docker, or by what CONTAINER_ENGINE names (podman); CONTAINER_BUILD_OPTIONS are for its `build`.

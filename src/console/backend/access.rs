@@ -4,9 +4,7 @@ use serde_json::{Value, json};
 
 use crate::api::ApiError;
 use thalweg_access::Secret;
-use thalweg_access::acl::{
-    Acl, Operation, PatternType, Permission, ResourceType,
-};
+use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_access::sasl::ITERATIONS;
 use thalweg_client::admin::acls::filter_of;
 use thalweg_wire::ErrorCode;
