@@ -98,6 +98,9 @@ impl Run {
         }
 
         restart(&mut self.sim, learner);
+        // The learner may have stored changes that the simulator had not observed at the kill.
+        let stored = self.sim.cluster.metadata(learner).map(|it| it.version());
+        let version = version.max(stored.unwrap_or(0));
         self.advance(Span::seconds(3));
         let known = self.sim.cluster.metadata(learner);
         if known.is_some_and(|it| it.version() > version) {
