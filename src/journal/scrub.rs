@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::cleaning::cleaner::weight;
 use crate::index::catalog::Catalog;
 use crate::index::scan::SegmentScan;
+use crate::index::streams::Stream;
 use crate::read::plan::Query;
 use crate::read::reads::Reads;
 use crate::write::writer::Writer;
@@ -123,6 +124,8 @@ pub struct Scrub {
     /// The slot of the next stream to visit. None before the first read.
     next_slot: Option<u32>,
     visit: Option<ScrubRange>,
+    /// The stored bytes that the first pass has yet to skip, to begin where the wall clock says.
+    skipped_bytes: u64,
     /// The streams that are scrubbed on request, in order.
     requested: VecDeque<ScrubRange>,
     /// Requested streams that are fully scrubbed, kept until the result is taken or expires.
@@ -213,7 +216,8 @@ impl Scrub {
         if self.is_active && self.next_slot.is_none() {
             let interval_ms = (settings.interval.0 / Span::millis(1).0).max(1);
             let phase = (now.wall.0.unsigned_abs() % interval_ms) as f64 / interval_ms as f64;
-            self.seek(catalog, (stored * phase) as u64);
+            self.next_slot = Some(0);
+            self.skipped_bytes = (stored * phase) as u64;
         }
     }
 
@@ -271,45 +275,40 @@ impl Scrub {
         }
     }
 
-    /// Moves to the entry that has about `skipped` stored bytes before it.
-    fn seek(&mut self, catalog: &Catalog, mut skipped: u64) {
-        self.next_slot = Some(0);
-        for slot in 0..catalog.streams.slots() {
-            let Some(stream) = catalog.streams.at(slot) else {
-                continue;
-            };
-            for part in &stream.parts {
-                if let Some(rest) = skipped.checked_sub(part.live_bytes()) {
-                    skipped = rest;
-                    continue;
-                }
-                let share = skipped as f64 / part.live_bytes() as f64;
-                let inside = (part.end.0 - part.first.0) as f64 * share;
-                self.next_slot = Some(slot + 1);
-                self.visit = Some(ScrubRange {
-                    stream: stream.id,
-                    from: Index(part.first.0 + inside as i64),
-                    until: stream.end,
-                });
-                return;
-            }
-        }
-    }
-
     fn visit_next(&mut self, catalog: &Catalog) {
         let slot = self.next_slot.unwrap_or(0);
         if slot >= catalog.streams.slots() {
             // The next pass begins with the next tick.
             (self.next_slot, self.visit, self.io_bytes) = (Some(0), None, 0.0);
-            self.passes += 1;
+            // A pass that has skipped everything, because the streams have shrunk, does not count.
+            self.passes += u64::from(std::mem::take(&mut self.skipped_bytes) == 0);
             return;
         }
         self.next_slot = Some(slot + 1);
-        self.visit = catalog.streams.at(slot).map(|stream| ScrubRange {
-            stream: stream.id,
-            from: stream.first,
-            until: stream.end,
+        self.visit = catalog.streams.at(slot).and_then(|stream| {
+            Some(ScrubRange {
+                stream: stream.id,
+                from: self.skip(stream)?,
+                until: stream.end,
+            })
         });
+    }
+
+    /// Returns the first index of `stream` after `skipped_bytes`, or `None` if it has fewer bytes.
+    fn skip(&mut self, stream: &Stream) -> Option<Index> {
+        if self.skipped_bytes == 0 {
+            return Some(stream.first);
+        }
+        for part in &stream.parts {
+            if let Some(rest) = self.skipped_bytes.checked_sub(part.live_bytes()) {
+                self.skipped_bytes = rest;
+                continue;
+            }
+            let share = std::mem::take(&mut self.skipped_bytes) as f64 / part.live_bytes() as f64;
+            let inside = (part.end.0 - part.first.0) as f64 * share;
+            return Some(Index(part.first.0 + inside as i64));
+        }
+        None
     }
 
     fn on_read(&mut self, result: Result<Vec<Slice>, JournalError>) {
@@ -354,8 +353,38 @@ impl Scrub {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::group::{Kind, Row};
     use thalweg_base::Position;
     use thalweg_runtime::{DiskError, FileId};
+
+    #[test]
+    fn the_first_pass_finds_its_start_one_stream_at_a_time() {
+        let mut catalog = Catalog::new();
+        for stream in 16..10_016 {
+            let row = Row {
+                count: 10,
+                length: 1_000,
+                ..Row::bare(Kind::Entry, StreamId(stream), Index(0))
+            };
+            catalog.apply_row(1, &row, 0);
+        }
+        let stream_bytes = catalog.streams.at(0).expect("a stream").parts[0].live_bytes();
+        let mut scrub = Scrub {
+            skipped_bytes: 7_000 * stream_bytes + stream_bytes / 2 + 1,
+            ..Scrub::default()
+        };
+
+        let steps = (1..).find(|_| {
+            scrub.visit_next(&catalog);
+            scrub.visit.is_some()
+        });
+
+        assert_eq!(steps, Some(7_001));
+        let start = scrub.visit.map(|it| (it.stream, it.from));
+        assert_eq!(start, Some((StreamId(7_016), Index(5))));
+        scrub.visit_next(&catalog);
+        assert_eq!(scrub.visit.map(|it| it.from), Some(Index(0)));
+    }
 
     #[test]
     fn a_requested_stream_with_a_missing_file_does_not_count_as_read() {

@@ -1,6 +1,7 @@
 //! The search for segments to clean, which examines one slice of the segments at a time.
 
 use crate::index::catalog::Segment;
+use crate::index::scan::SEGMENTS_PER_TURN;
 use crate::write::writer::Writer;
 
 use super::cleaner::Cleaner;
@@ -73,12 +74,14 @@ impl Cleaner {
 
     /// Extends the victim range over the following sparse segments, so that the states of split
     /// streams are staged once for all. Their live data must fit in half a segment, so that
-    /// cleaning frees more than it uses.
+    /// cleaning frees more than it uses. Several steps visit all victims in one turn, so there are
+    /// at most `SEGMENTS_PER_TURN`.
     fn with_neighbours(&self, sparsest: &Segment, writer: &Writer) -> Victims {
         let whole = writer.settings.segment_bytes.0;
         let following = sparsest.number + 1..writer.replay_from();
         let (mut last, mut live) = (sparsest.number, sparsest.live_bytes);
-        for (number, segment) in writer.catalog.segments.range(following) {
+        let following = writer.catalog.segments.range(following);
+        for (number, segment) in following.take(SEGMENTS_PER_TURN - 1) {
             live += segment.live_bytes;
             let length = segment.file_bytes(writer.settings.segment_bytes);
             let is_sparse =

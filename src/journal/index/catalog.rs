@@ -377,8 +377,11 @@ impl Catalog {
     }
 
     /// Returns the first segment that recovery would replay if everything staged were durable.
-    pub fn replay_from(&self) -> Option<u32> {
-        let needed = self.segments.values().find(|segment| segment.saved > 0);
+    /// That segment never moves back, so the search begins at `earlier`, an earlier result.
+    pub fn replay_from(&self, earlier: u32) -> Option<u32> {
+        debug_assert!(self.segments.range(..earlier).all(|(_, it)| it.saved == 0));
+        let mut later = self.segments.range(earlier..).map(|(_, segment)| segment);
+        let needed = later.find(|segment| segment.saved > 0);
         let newest = self.segments.values().next_back();
         needed.or(newest).map(|segment| segment.number)
     }

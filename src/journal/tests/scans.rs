@@ -88,3 +88,24 @@ fn one_tick_frees_sparse_segments_behind_several_slices_of_dense_ones() {
     assert!(segments(&world) <= before - 8, "{}", segments(&world));
     world.check_counts();
 }
+
+#[test]
+fn a_long_run_of_sparse_segments_is_cleaned_in_slices() {
+    let mut world = World::new(1);
+    fill(&mut world, TRIMMED, 3 * SEGMENTS_PER_TURN);
+    fill(&mut world, KEPT, 3);
+    world.trim(TRIMMED, world.end_of(TRIMMED));
+    world.journal.survey();
+
+    let mut victims_max = 0;
+    while world.step() || world.journal.rewrites_on() || world.journal.has_unchecked_reads() {
+        let catalog = &world.journal.writer.catalog;
+        let victims = catalog.cleaned.clone();
+        let victims = victims.map_or(0, |range| catalog.segments.range(range).count());
+        victims_max = victims_max.max(victims);
+    }
+
+    assert_eq!(victims_max, SEGMENTS_PER_TURN);
+    assert!(segments(&world) < 20, "{}", segments(&world));
+    world.check_all();
+}

@@ -82,16 +82,20 @@ impl Writer {
     }
 
     /// Stages the segment table and returns the round's next state, or `None` if there is no space.
+    ///
+    /// The format stores the table as one entry, so it cannot be staged in slices. It has 256 KiB
+    /// for each TiB of the journal, and is staged once per segment.
     fn stage_table(&mut self) -> Option<Round> {
         let mut table = Vec::new();
         let row = table_of(&self.catalog, self.checkpoints.saved_from, &mut table);
         let placed = self.put(&row, &[], &table, None).ok()?;
         let tail = self.appender.tail();
+        let replay_from = self.catalog.replay_from(self.checkpoints.replay_from);
         Some(Round::Table {
             group: placed.group,
             segment: tail.segment,
             at: tail.at,
-            replay_from: self.catalog.replay_from().unwrap_or(tail.segment),
+            replay_from: replay_from.unwrap_or(tail.segment),
         })
     }
 }

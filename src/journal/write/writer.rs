@@ -151,7 +151,7 @@ impl Writer {
             session: start.superblock.session,
         };
         // Segments with a stream's only readable checkpoint are kept until a round has saved all.
-        let needed = catalog.replay_from().unwrap_or(0);
+        let needed = catalog.replay_from(0).unwrap_or(0);
         let replay_from = start.superblock.replay_from.min(needed);
         let mut checkpoints = Checkpoints::new(replay_from, start.saved_from);
         if start.is_damaged {
