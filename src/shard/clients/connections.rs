@@ -4,6 +4,7 @@
 //! the turn, so that all replies of a turn to one connection leave in one send.
 
 mod end_turn;
+mod stalled;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,11 +12,13 @@ use super::open_connection::OpenConnection;
 use crate::config::address::Addresses;
 use crate::config::{ConnectionLimits, ShardConfig};
 use crate::connection::request_memory::RequestMemory;
+use crate::connection::share_sessions::ShareSession;
 use crate::connection::slots::Slot;
 use crate::connection::stage_stats::StageStats;
 use crate::connection::timings::Timings;
 use crate::connection::{Connection, QuotaKey, Timeout};
 use crate::message::MigratingConnection;
+use crate::reservation::ReservedTotal;
 use crate::timers::{Timer, Timers};
 use crate::workarounds::Workaround;
 use thalweg_base::limits::{
@@ -25,7 +28,7 @@ use thalweg_base::limits::{
 use thalweg_base::{IdMap, LogThrottle, Span, Ticks, limits};
 use thalweg_runtime::{ConnectionId, DetachedSocket, Secure};
 
-use super::reply_memory::{ReplyMemory, Sending};
+use super::reply_memory::ReplyMemory;
 
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -39,6 +42,8 @@ const NODE_WARNING_WAIT: Span = Span::seconds(600);
 #[derive(Debug, Default)]
 pub struct Connections {
     map: IdMap<ConnectionId, OpenConnection>,
+    /// The keys of `map` in order, so that a search can continue in a later turn.
+    ids: BTreeSet<ConnectionId>,
     /// The connections to check at the end of the turn for replies to send and receives to start.
     touched: Vec<ConnectionId>,
     /// The FIFO queue of connections with complete frames left to decode.
@@ -55,6 +60,8 @@ pub struct Connections {
     attaching: VecDeque<Connection>,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
+    /// The size of all share sessions, in partitions.
+    share_partitions: ReservedTotal,
     /// The connections whose `unsent_bytes_max` is lowered.
     limited: BTreeSet<ConnectionId>,
     /// The stages of completed requests, if metrics have a reader.
@@ -99,9 +106,11 @@ impl Connections {
         let open = OpenConnection {
             buffer: self.request_memory.reserve(connection.inbound.held()),
             unsent: self.reply_memory.reserve(0),
+            share_partitions: self.share_partitions.reserve(connection.shares.size()),
             connection,
         };
         self.map.insert(id, open);
+        self.ids.insert(id);
     }
 
     /// Returns the shard's statistics and a connection's timings, if requests are timed.
@@ -203,6 +212,7 @@ impl Connections {
     /// Removes a connection that is closed or migrates, and releases its memory.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let mut connection = self.map.remove(&id)?.connection;
+        self.ids.remove(&id);
         self.limited.remove(&id);
         if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
             stats.clients.on_removed(id, &mut timings.client);
@@ -379,30 +389,19 @@ impl Connections {
         self.request_memory.is_short()
     }
 
-    /// Closes stalled connections whose responses hold the memory that others wait for. A reset
-    /// also frees what the kernel has queued.
-    pub fn close_stalled(&mut self, now: Ticks) {
-        let sending = self.map.iter_mut().filter_map(|(id, connection)| {
-            Some(Sending {
-                since: connection.outbound.waiting_since()?,
-                id: *id,
-                bytes: connection.unsent.bytes(),
-                has_resumed: connection.outbound.check_resumed(now),
-            })
-        });
-        for id in self.reply_memory.choose_stalled(sending.collect(), now) {
-            let Some(connection) = self.map.get_mut(&id) else {
-                continue;
-            };
-            thalweg_base::warn!(
-                peer = %connection.peer,
-                "closing the connection: it does not read its responses, and other clients wait \
-                 for their memory (request.memory.bytes)"
-            );
-            connection.draining = true;
-            connection.closing = true;
-            self.resets.push(id);
-        }
+    /// Closes a stalled connection with a reset, which also frees what the kernel has queued.
+    fn reset_stalled(&mut self, id: ConnectionId) {
+        let Some(connection) = self.map.get_mut(&id) else {
+            return;
+        };
+        thalweg_base::warn!(
+            peer = %connection.peer,
+            "closing the connection: it does not read its responses, and other clients wait for \
+             their memory (request.memory.bytes)"
+        );
+        connection.draining = true;
+        connection.closing = true;
+        self.resets.push(id);
     }
 
     /// Decodes a connection's requests only while it has no unsent response, until
@@ -423,20 +422,36 @@ impl Connections {
         }
     }
 
-    /// Returns the connections whose finished responses are queued behind a delayed fetch.
-    pub fn blocked_by_fetches(&self) -> Vec<ConnectionId> {
-        let is_blocked = |it: &OpenConnection| {
-            it.unsent.bytes() > it.outbound.bytes() && !it.waiting_fetches.is_empty()
-        };
-        let blocked = self.map.iter().filter(|(_, it)| is_blocked(it));
-        let mut ids: Vec<ConnectionId> = blocked.map(|(id, _)| *id).collect();
-        ids.sort_unstable();
-        ids
-    }
-
     /// Returns the size of all share sessions, in partitions.
     pub fn share_sessions_size(&self) -> usize {
-        self.map.values().map(|it| it.shares.size()).sum()
+        let total = self.share_partitions.bytes() as usize;
+        debug_assert_eq!(
+            total,
+            self.map.values().map(|it| it.shares.size()).sum::<usize>()
+        );
+        total
+    }
+
+    /// Updates that size after a connection's sessions have changed. Returns true if it has grown.
+    pub fn charge_share_sessions(&mut self, id: ConnectionId) -> bool {
+        let Some(open) = self.map.get_mut(&id) else {
+            return false;
+        };
+        let (before, size) = (open.share_partitions.bytes(), open.shares.size());
+        open.share_partitions.resize(size);
+        size > before
+    }
+
+    /// Removes a member's share session from its connection.
+    pub fn end_share_session(
+        &mut self,
+        id: ConnectionId,
+        group: &str,
+        member: &str,
+    ) -> Option<ShareSession> {
+        let session = self.get_mut(id)?.shares.end(group, member);
+        self.charge_share_sessions(id);
+        session
     }
 
     /// Schedules a connection for decoding in the next turn.
@@ -501,9 +516,7 @@ impl Connections {
 
     /// Returns all ids, sorted: a simulation must not depend on the order of a hash map.
     pub fn ids(&self) -> Vec<ConnectionId> {
-        let mut ids: Vec<ConnectionId> = self.map.keys().copied().collect();
-        ids.sort_unstable();
-        ids
+        self.ids.iter().copied().collect()
     }
 }
 

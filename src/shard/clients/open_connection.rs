@@ -13,6 +13,8 @@ pub struct OpenConnection {
     pub buffer: Reservation,
     /// The response memory of the replies that are not completely sent.
     pub unsent: Reservation,
+    /// The size of its share sessions, in partitions.
+    pub share_partitions: Reservation,
 }
 
 impl Deref for OpenConnection {

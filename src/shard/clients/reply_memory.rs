@@ -45,6 +45,8 @@ pub struct ReplyMemory {
     /// Whether requests other than fetches may wait for memory. `api` keeps those.
     pub is_holding: bool,
     next_stall_check: Ticks,
+    /// The search for stalled connections, if it continues in the next turn.
+    pub stall_search: Option<StallSearch>,
     /// The number of fetches that were answered without records for lack of memory.
     pub expired_waits: u64,
     /// The number of stalled connections that were closed.
@@ -67,6 +69,15 @@ pub struct Sending {
     pub bytes: usize,
     /// Whether it has made progress after a pause.
     pub has_resumed: bool,
+}
+
+/// A search for stalled connections, which takes several turns if there are many connections.
+#[derive(Debug)]
+pub struct StallSearch {
+    pub started: Ticks,
+    /// The lowest id that is still to be examined.
+    pub next: ConnectionId,
+    pub sending: Vec<Sending>,
 }
 
 impl ReplyMemory {
@@ -143,9 +154,12 @@ impl ReplyMemory {
         Some((fetch, end))
     }
 
-    /// Returns when `take_resumed` or `begin_stall_check` has work, if a fetch waits.
+    /// Returns when `take_resumed` or `take_stall_search` has work.
     #[inline]
     pub fn wake_at(&self, now: Ticks) -> Option<Ticks> {
+        if self.stall_search.is_some() {
+            return Some(now);
+        }
         let (_, until) = *self.waiting.front()?;
         if !self.is_full() || self.has_too_many_waiting() {
             return Some(now);
@@ -153,8 +167,20 @@ impl ReplyMemory {
         Some(until.min(self.next_stall_check).max(now))
     }
 
+    /// Returns the search for stalled connections that is in progress, or a new one if it is due.
+    #[inline]
+    pub fn take_stall_search(&mut self, now: Ticks) -> Option<StallSearch> {
+        self.stall_search.take().or_else(|| {
+            self.begin_stall_check(now).then(|| StallSearch {
+                started: now,
+                next: ConnectionId(0),
+                sending: Vec::new(),
+            })
+        })
+    }
+
     /// Returns whether to look for stalled connections now, and if so schedules the next check.
-    pub fn begin_stall_check(&mut self, now: Ticks) -> bool {
+    fn begin_stall_check(&mut self, now: Ticks) -> bool {
         let has_waiting = !self.waiting.is_empty() || self.is_holding;
         let is_due = has_waiting && self.is_full() && self.next_stall_check <= now;
         if is_due {

@@ -12,7 +12,7 @@ use std::rc::Rc;
 pub struct ReservedTotal(Rc<Cell<usize>>);
 
 /// Reserved bytes, which are released on drop. It cannot leave the shard's thread.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[must_use = "the memory is released when this is dropped"]
 pub struct Reservation {
     total: Rc<Cell<usize>>,

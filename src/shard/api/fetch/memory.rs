@@ -50,12 +50,8 @@ impl Shard {
     /// requests with large responses go first.
     pub(crate) fn resume_paused_fetches(&mut self) {
         let now = self.turn.now.ticks;
-        let connections = &mut self.clients.connections;
-        if connections.reply_memory.begin_stall_check(now) {
-            connections.close_stalled(now);
-            for id in connections.blocked_by_fetches() {
-                self.end_fetches_of(id);
-            }
+        for id in self.clients.connections.search_stalled(now) {
+            self.end_fetches_of(id);
         }
         if self.clients.connections.reply_memory.is_holding {
             self.resume_held_requests();

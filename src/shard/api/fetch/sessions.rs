@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::connection::Connection;
+use crate::reservation::{Reservation, ReservedTotal};
 use crate::timers::Token;
 use thalweg_access::Principal;
 use thalweg_base::limits::{
@@ -88,6 +89,8 @@ pub struct Session {
     parts: Slab<SessionPart>,
     /// The partition count of the session's first request, until that is fully parsed.
     expected: usize,
+    /// The session's `size`, as part of the sum over the shard's sessions.
+    charged: Reservation,
     /// Partition ids by topic and index, without empty topics. These are B-trees because the client
     /// chooses the keys and mostly sends them in order.
     by_name: BTreeMap<Arc<SessionTopic>, BTreeMap<i32, PartId>>,
@@ -103,8 +106,9 @@ pub struct Session {
 }
 
 impl Session {
-    fn new(by_id: bool, now: Ticks) -> Self {
+    fn new(by_id: bool, now: Ticks, total: &ReservedTotal) -> Self {
         Self {
+            charged: total.reserve(0),
             next_epoch: 1,
             by_id,
             created: now,
@@ -141,11 +145,18 @@ impl Session {
     fn reserve(&mut self, size: usize) {
         self.expected = size;
         self.by_stream.reserve(size);
+        self.charge();
     }
 
     /// Drops the capacity reservation once the session's first request is fully parsed.
     pub fn end_reservation(&mut self) {
-        self.expected = 0;
+        if std::mem::take(&mut self.expected) > 0 {
+            self.charge();
+        }
+    }
+
+    fn charge(&mut self) {
+        self.charged.resize(self.size());
     }
 
     pub fn len(&self) -> usize {
@@ -181,6 +192,7 @@ impl Session {
             is_stale: false,
         };
         let part = self.parts.insert(new);
+        self.charge();
         let indexes = self.by_name.entry(topic.clone()).or_default();
         indexes.insert(index, part);
         self.touch(part);
@@ -219,6 +231,7 @@ impl Session {
             self.by_name.remove(topic);
         }
         let cached = self.parts.remove(part)?;
+        self.charge();
         if let Some(queue_key) = cached.queue_key {
             self.read_queue.remove(queue_key);
         }
@@ -317,6 +330,8 @@ pub struct Sessions {
     /// The limit on the partitions of all sessions.
     pub partitions_max: usize,
     open: BTreeMap<SessionId, Session>,
+    /// The sum of `Session::size` over `open`.
+    partitions: ReservedTotal,
 }
 
 impl Sessions {
@@ -325,6 +340,7 @@ impl Sessions {
             slots,
             partitions_max: FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
             open: BTreeMap::new(),
+            partitions: ReservedTotal::default(),
         }
     }
 
@@ -343,7 +359,9 @@ impl Sessions {
     }
 
     fn partitions(&self) -> usize {
-        self.open.values().map(Session::size).sum()
+        let total = self.partitions.bytes() as usize;
+        debug_assert_eq!(total, self.open.values().map(Session::size).sum::<usize>());
+        total
     }
 
     pub fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
@@ -366,9 +384,9 @@ impl Sessions {
             let Some(victim) = self.evictable(size, now) else {
                 return (None, None);
             };
-            ended = self.open.remove(&victim).map(|session| (victim, session));
+            ended = self.close(victim).map(|session| (victim, session));
         }
-        let mut session = Session::new(by_id, now);
+        let mut session = Session::new(by_id, now, &self.partitions);
         session.reserve(size);
         self.open.insert(id, session);
         (self.open.get_mut(&id), ended)
@@ -376,7 +394,8 @@ impl Sessions {
 
     /// Evicts the least recently used session if it has been idle for `FETCH_SESSION_IDLE`.
     pub fn evict_idle(&mut self, now: Ticks) -> Option<(SessionId, Session)> {
-        self.open.remove_entry(&self.idle(now)?)
+        let id = self.idle(now)?;
+        Some((id, self.close(id)?))
     }
 
     /// Returns the least recently used session if it has been idle long enough to be evicted.
@@ -388,7 +407,9 @@ impl Sessions {
     }
 
     pub fn close(&mut self, id: SessionId) -> Option<Session> {
-        self.open.remove(&id)
+        let mut session = self.open.remove(&id)?;
+        session.charged.resize(0);
+        Some(session)
     }
 
     pub fn is_open(&self, id: SessionId) -> bool {

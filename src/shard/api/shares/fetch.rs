@@ -260,9 +260,10 @@ impl Shard {
             }
             let client = self.clients.connections.get_mut(id);
             let sessions = client.map(|it| &mut it.shares);
-            let before = sessions.as_ref().map_or(0, |it| it.size());
-            let partitions = request.advance_session(sessions, &self.metadata, &mut self.turn)?;
-            self.limit_share_sessions(id, &request, before)?;
+            let advanced = request.advance_session(sessions, &self.metadata, &mut self.turn);
+            // A request that fails may have changed the sessions too.
+            self.limit_share_sessions(id, &request)?;
+            let partitions = advanced?;
             let ends = request.epoch == FINAL_EPOCH;
             let visible = self.view().visibility(id);
             let reserved = self.clients.connections.reply_memory.reserve(0);
@@ -286,9 +287,9 @@ impl Shard {
         }
         let memory = &mut self.clients.connections.reply_memory;
         call.query_owners(token, memory, &self.metadata, &mut self.turn);
+        let connections = &mut self.clients.connections;
         if ends_session
-            && let Some(client) = self.clients.connections.get_mut(id)
-            && let Some(session) = client.shares.end(&call.group, &call.member)
+            && let Some(session) = connections.end_share_session(id, &call.group, &call.member)
         {
             session.release(&self.metadata, &mut self.turn);
         }
@@ -365,8 +366,9 @@ impl Shard {
     /// Ends the share sessions of a closed connection, so that other members get their records
     /// without waiting for the locks to expire.
     pub(crate) fn end_share_sessions_of(&mut self, client: ConnectionId) {
-        let client = self.clients.connections.get_mut(client);
-        let sessions = client.map(|client| client.shares.take());
+        let connections = &mut self.clients.connections;
+        let sessions = connections.get_mut(client).map(|it| it.shares.take());
+        connections.charge_share_sessions(client);
         for session in sessions.unwrap_or_default() {
             session.release(&self.metadata, &mut self.turn);
         }

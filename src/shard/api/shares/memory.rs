@@ -77,25 +77,19 @@ impl Shard {
         self.try_complete_share_call(token);
     }
 
-    /// Ends the request's session if it has grown beyond the limit of the shard's sessions. The
-    /// sessions of the connection had the size `before`.
+    /// Ends the request's session if it has grown beyond the limit of the shard's sessions.
     pub(super) fn limit_share_sessions(
         &mut self,
         id: ConnectionId,
         request: &SessionRequest,
-        before: usize,
     ) -> Result<(), SessionError> {
         let max = self.config.defaults.memory.share_partitions;
         let connections = &mut self.clients.connections;
-        let has_grown = connections
-            .get(id)
-            .is_some_and(|it| it.shares.size() > before);
-        if max == usize::MAX || !has_grown || connections.share_sessions_size() <= max {
+        let has_grown = connections.charge_share_sessions(id);
+        if !has_grown || connections.share_sessions_size() <= max {
             return Ok(());
         }
-        let client = connections.get_mut(id);
-        if let Some(session) = client.and_then(|it| it.shares.end(&request.group, &request.member))
-        {
+        if let Some(session) = connections.end_share_session(id, &request.group, &request.member) {
             session.release(&self.metadata, &mut self.turn);
         }
         Err(SessionError::NoMemory)

@@ -110,7 +110,17 @@ fn slow_readers_hold_limited_memory_and_others_are_served() {
 
 #[test]
 fn stalled_readers_stay_within_a_small_budget_and_are_closed_for_others() {
+    check_stalled_readers(0);
+}
+
+#[test]
+fn stalled_readers_are_found_behind_more_idle_connections_than_one_turn_examines() {
+    check_stalled_readers(1_000);
+}
+
+fn check_stalled_readers(idle_connections: usize) {
     let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(8));
+    let idle: Vec<SocketId> = (0..idle_connections).map(|_| broker.connect()).collect();
     broker.create_topic_with("t", 1, &[("max.message.bytes", "2100000")]);
     let (writer, honest) = (broker.connect(), broker.connect());
     // A stalled socket takes only half of this batch.
@@ -133,6 +143,7 @@ fn stalled_readers_stay_within_a_small_budget_and_are_closed_for_others() {
     let machine = broker.world.machine(ShardId(0)).expect("it is up");
     let memory = &machine.parts().clients.connections.reply_memory;
     assert!(memory.expired_waits > 0 && memory.closed_connections > 0);
+    assert!(idle.iter().all(|socket| !broker.closed.contains(socket)));
 }
 
 #[test]

@@ -17,7 +17,7 @@ const AT_0: Position = Position {
 };
 
 fn session_of(parts: i32) -> Session {
-    let mut session = Session::new(false, Ticks(0));
+    let mut session = Session::new(false, Ticks(0), &ReservedTotal::default());
     for index in 0..parts {
         assert!(session.put(&topic("t"), index, AT_0));
     }
