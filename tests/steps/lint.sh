@@ -31,7 +31,7 @@ step_python_lint() {
         tests/nodes/{alert_rules,kept_cluster,loadgen,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
-        tests/nodes/{dashboard,stalled_core}.py tests/clients/security.py \
+        tests/nodes/{dashboard,many_shards,stalled_core}.py tests/clients/security.py \
         tests/nodes/{differential_restarts,kept_guards,ordinary_week}.py \
         tests/nodes/{cross_check,own_workload,slow_broker}.py \
         tests/clients/{apicurio,decoding,random_schemas}.py \

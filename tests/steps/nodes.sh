@@ -12,6 +12,7 @@ step elastic          rotating 150 alone  python,java,go 'transactions survive g
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
 step memory_replay    rotating  60 alone  root,python 'forty consumers replay scattered batches from a broker in 256 MiB'
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
+step many_shards      rotating  60 alone  python3 'with 1, 8 and 32 cores, sends are zero-copy and a busy shard borrows cache'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
@@ -123,6 +124,11 @@ step_memory_replay() {
         77) skip 'needs a memory cgroup' ;;
         *) log_ends "$SCRATCH"/*.log; return 1 ;;
     esac
+}
+
+step_many_shards() {
+    timeout -k 9 400 python3 -B tests/nodes/many_shards.py "$TARGET/tests/thalweg" "$SCRATCH" ||
+        { log_ends "$SCRATCH"/*/*.log; return 1; }
 }
 
 step_small_volume() {

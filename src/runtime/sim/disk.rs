@@ -171,6 +171,15 @@ impl SimDisk {
         self.in_flight.keys().copied().collect()
     }
 
+    /// Returns the bytes of the reads in flight.
+    pub fn reading_bytes(&self) -> u64 {
+        let lengths = self.in_flight.values().map(|in_flight| match in_flight.op {
+            DiskOp::Read { length, .. } => length.0,
+            _ => 0,
+        });
+        lengths.sum()
+    }
+
     /// Returns true if a flush is in flight, or a write of anything but zeroes.
     pub fn is_writing(&self) -> bool {
         let mut ops = self.in_flight.values().map(|in_flight| &in_flight.op);

@@ -96,6 +96,46 @@ fn with_many_shards_reads_wait_only_for_those_in_the_same_data_directory() {
     assert_eq!(apart, 0);
 }
 
+/// Lets every shard read from the disk beside a producer of small batches, and returns the most
+/// KiB of reads that were in flight together.
+fn reads_in_flight_max(shards: u16) -> u64 {
+    let mut broker = start(shards, divide_cache);
+    (0..shards).for_each(|shard| write(&mut broker, shard, 1 << 20));
+    broker.world.crash(true);
+    broker.boot(shards.into());
+    let producer = broker.connect();
+    let sockets: Vec<_> = (0..shards).map(|it| broker.connect_to(it)).collect();
+    let slow = DiskFaults {
+        latency_max: Span::millis(2),
+        ..DiskFaults::NONE
+    };
+    broker.world.disks().for_each(|disk| disk.set_faults(slow));
+    broker.produce(producer, "t", 0, b"new");
+    for (shard, socket) in (0..).zip(&sockets) {
+        let partition = broker.partition_on("t", shard);
+        broker.send(*socket, &fetch_of(&[("t", partition, 0)], 0, 0), 11);
+    }
+    let mut max = 0;
+    for step in 0..10_000 {
+        if step % 500 == 0 {
+            broker.send(producer, &produce_of("t", 0, 1, batch_of(b"new")), 9);
+        }
+        broker.advance(Span::micros(20));
+        max = max.max(broker.world.disks().map(|it| it.reading_bytes()).sum());
+    }
+    for socket in sockets {
+        let (_, response) = broker.reply::<FetchRequest>(socket, 11);
+        let records = &response.responses[0].partitions[0].records;
+        assert_eq!(values_in(records.as_ref())[0], [7; VALUE_BYTES]);
+    }
+    max >> 10
+}
+
+#[test]
+fn with_many_shards_all_reads_beside_a_producer_stay_within_the_budget_of_the_device() {
+    assert_eq!([1, 8, 32].map(reads_in_flight_max), [256, 1024, 1024]);
+}
+
 #[test]
 fn with_many_shards_each_has_the_default_number_of_fetch_sessions() {
     for shards in [1, 8, 32] {
