@@ -5,10 +5,12 @@
 //! that are handled differently. A block or line that matches no rule fails the test, so nothing
 //! untested can be added. `shell` blocks need several machines or root, so only the arguments of
 //! their `thalweg` commands are checked. `security` also runs the first one of its page.
+//! A `console` block has one command and its output, which `outputs` compares with the real one.
 
 mod blocks;
 mod container;
 mod image;
+mod outputs;
 mod security;
 mod session;
 mod transcript;
@@ -120,7 +122,10 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
                 }
             }
             "shell" => examples.unexecuted.extend(block.commands()),
+            "console" if outputs::is_compared(block) => {}
             "mermaid" => {}
+            // A diagram.
+            "text" if block.text.contains('┌') => {}
             // Notes for a file that cannot contain comments. tests/tuning.rs checks them.
             "text" if block.text.starts_with("# Changes") => {}
             // A line of the audit log.
@@ -255,6 +260,7 @@ fn a_block_or_line_without_a_rule_is_rejected() {
     assert!(refused("```\nthalweg topic list\n```\n"));
     assert!(refused("```ini\ncores = 2\n```\n"));
     assert!(refused("```text\nsomething\n```\n"));
+    assert!(refused("```console\n$ thalweg topic list\norders\n```\n"));
 }
 
 /// Asserts that `program` accepts `args`. Appends `--help`, so nothing is executed.

@@ -1,7 +1,7 @@
 //! Black-box tests of `thalweg serve`: clean shutdown, intact data after a restart on any number of
 //! cores, low CPU use when idle, and actionable startup errors.
 
-mod cluster;
+pub mod cluster;
 mod cluster_status;
 mod compaction;
 mod configuration;

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use thalweg::runtime::probe::free_ports;
 
 use super::blocks::split;
+use super::outputs::{ACL_EXPLAIN, assert_documented};
 use super::{ROOT, THALWEG};
 use crate::support::{Scratch, broker::tail, system};
 
@@ -27,7 +28,7 @@ fn ten_lines_of_the_security_page_start_a_secured_cluster_of_three() {
     let script = format!(
         "trap 'kill $(jobs -p); wait' EXIT
          {}
-         thalweg acl explain --user alice --producer --topic orders",
+         thalweg {ACL_EXPLAIN} >explained",
         block.replace(HOSTS, &hosts)
     );
     let programs = Path::new(THALWEG).parent().expect("a directory").display();
@@ -56,6 +57,7 @@ fn ten_lines_of_the_security_page_start_a_secured_cluster_of_three() {
         !log.contains("ERROR") && !log.contains("no effect"),
         "{log}"
     );
+    assert_documented(ACL_EXPLAIN, &read("explained"));
     let audit = [1, 2, 3].map(|id| read(&format!("thalweg-audit-{id}.log")));
     assert!(audit.concat().contains("User:alice"), "{audit:?}");
 }

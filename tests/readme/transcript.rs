@@ -33,6 +33,13 @@ pub fn difference(transcript: &str, output: &str) -> Option<String> {
     ))
 }
 
+/// Returns the normalized lines of `text` in sorted order, for output whose rows vary in order.
+pub fn sorted_shapes(text: &str) -> Vec<String> {
+    let mut shapes = Vec::from_iter(text.trim_end().lines().map(|line| shape_of(line, &[])));
+    shapes.sort();
+    shapes
+}
+
 /// Returns `lines` without the optional lines that `other` lacks.
 fn without(lines: &[String], other: &[String]) -> Vec<String> {
     let begins = |line: &String, label: &str| line.starts_with(label);
