@@ -1,5 +1,13 @@
 //! `ssl.principal.mapping.rules`: derives a user name from the subject of a client's certificate
 //! (KIP-371).
+//!
+//! Rules have the syntax and the results of Java's. So `\w` matches only ASCII, and `RULE:.*/x/`
+//! gives `xx`, whereas `RULE:^.*$/x/` gives `x`. They differ from Kafka's in these ways:
+//!
+//! - Look-around, back-references, and rare escapes such as `\h` and `\R` are refused.
+//! - Possessive quantifiers act as greedy ones, and `(?U)` makes quantifiers lazy.
+//! - `(?i)` and `\b` also apply to letters outside ASCII.
+//! - A BMPString in a subject is decoded, which JDK 17 does not do.
 
 use regex::Regex;
 

@@ -163,16 +163,29 @@ pub enum Cluster {
     /// Rebuild the cluster from one stopped node after permanently losing a majority of the nodes.
     ///
     /// Without --execute, only shows what would be lost.
+    ///
+    /// Where two survivors have a partition, the one that was in sync leads. Otherwise the one with
+    /// the longer log does, if it starts within 5 s of the other.
     #[command(after_help = "Example:\n  thalweg cluster recover --data-dir ./thalweg-data")]
     Recover(Recover),
     /// Move all replicas off a node, and then remove it from the cluster for good.
     ///
     /// Refuses if a last copy would go. It can be interrupted and run again.
+    ///
+    /// The node is cordoned until it is removed or --cancel is run, also after a restart. It gets
+    /// no new replicas, so a new topic cannot have more replicas than there are other nodes. If
+    /// another node is down, the moves wait 30 s for it, and then replace its replicas of the same
+    /// partitions too. If the remaining voters lack a running majority, the removal is completed
+    /// when they are back. An empty node may reuse the id.
     #[command(after_help = "Example:\n  thalweg cluster remove-node 4")]
     RemoveNode(RemoveNode),
     /// Show the moves that would make the nodes evenly loaded, which the cluster makes by itself.
     ///
     /// With --wait, exits with 1 if moves are left at the end.
+    ///
+    /// Balancing waits while a node is missing or being emptied, a partition is under-replicated,
+    /// or an operator's move runs. A node moves at most 8 partitions or 1 GiB at a time. One plan
+    /// fills at most half of a node's free space, and none of its last GiB.
     #[command(after_help = "Examples:\n  thalweg cluster balance\n  \
         thalweg cluster balance --wait 1h")]
     Balance(Balance),

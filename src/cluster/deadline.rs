@@ -2,6 +2,15 @@
 //!
 //! All times are those of the monotonic clock of the node that received the request. `quorum_log`
 //! enforces the deadline on the controller, without comparing the clocks of two nodes.
+//!
+//! The deadline does not exclude these delays:
+//!
+//! - As in Kafka, a quota or back-pressure delays a request before its deadline begins.
+//! - A node cannot see how long a request took to reach it, a suspension of its machine that stops
+//!   the monotonic clock, or a pause of its process that is shorter than `PAUSE_MAX`.
+//! - If the majority fails, or its disks hang, between the controller's check and the commit, the
+//!   change stays in the Raft log. It is committed when the majority returns, or else discarded.
+//! - It covers the decision, and not the work that follows, such as a move.
 
 use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Span, Ticks};

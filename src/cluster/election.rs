@@ -18,6 +18,16 @@
 //!
 //! An unclean election, which only an operator starts, uses the same reports. Wherever a candidate
 //! may lack committed records, `election_by_partition` compares each partition.
+//!
+//! A rollback to a moment after the last recorded position can still lose records in three cases:
+//!
+//! - No other eligible replica is back in time. With a minimum ISR of one there may be no other.
+//! - It undoes a truncation that the controller had not recorded yet.
+//! - The only other eligible replica has one of the missing records damaged. That replica then
+//!   takes this record and the later ones for uncommitted.
+//!
+//! A backup also knows only the voters of its time. Two of five nodes that are restored from when
+//! there were three voters form a majority that serves the old state, and the others stay out.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -14,7 +14,38 @@
 //! Start reading at `entry`, then `Journal::stage` and `Journal::end_turn`. A batch is flushed by
 //! `write::device` and read by `read::reads`. Startup is in `recovery::recover`.
 //!
-//! The glossary in `src/docs/internals.md` defines the terms. A *group* here is a write group.
+//! # Terms
+//!
+//! These add to the glossary in `src/docs/internals.md`. A *group* here is a write group.
+//!
+//! - A *stream* is a numbered sequence of entries: a partition, or internal state. An entry's
+//!   *index* is the offset, and its *term* is the leader epoch.
+//! - To *stage* an entry is to add it to the open group, which fixes its position.
+//! - A *row* is an entry's metadata in its group. A *run* is a sequence of consecutive rows of one
+//!   stream in one segment.
+//! - To *seal* a group or a segment is to close it. The empty group that an idle journal writes is
+//!   called a seal too.
+//! - A *footer* is the index at the end of a sealed segment. A *sorted file* replaces that
+//!   segment's groups with its live entries, ordered by stream.
+//! - The *catalog* is the in-memory map of streams, parts and segments. A *part* summarises one
+//!   stream in one segment, and a *folded part* covers several old ones.
+//! - A *flush claim* is the last flushed group, as a later group or the superblock records it.
+//! - The *horizon* is the first position that readers cannot see yet.
+//! - A *window* is a range of a segment that is read whole for lagging consumers.
+//! - A *relaxed* entry is acknowledged before its flush, from its copy in the *write buffer*.
+//! - *Background I/O* is any disk operation that no acknowledgement waits for.
+//! - *Cleaning* frees a segment, the *victim*, by *relocating* its live entries to the tail. Parts
+//!   that are relocated together *merge*.
+//! - A *hole* is an entry without a payload that covers the indexes of removed entries.
+//! - To *trim* a stream is to delete a prefix, and to *truncate* it is to delete a suffix.
+//! - The *session* is the number of times that the journal has been opened.
+//! - The *scrub* is the background check of all stored entries.
+//! - A *gap* is a range that is damaged on every replica, and a *gap marker* is the hole for it.
+//! - A *lost tail* is the range that a stream skips after recovery has lost a group that may have
+//!   held its newest entries.
+//!
+//! Groups are padded to 4 KiB, because a torn write of a physical sector could otherwise destroy an
+//! acknowledged neighbour.
 
 pub mod entry;
 pub mod error;

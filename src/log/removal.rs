@@ -7,6 +7,29 @@
 //!
 //! Retention, compaction, DeleteRecords and the deletion of a topic need no proof, because they are
 //! what the operator has asked for.
+//!
+//! A replica has *missed a loss* if one of these has happened in its replica set since it last
+//! followed a leader:
+//!
+//! - an unclean election, a recovery, or the election of a disk that is known to be rolled back;
+//! - in a relaxed topic, the election of a replica that has not been in the ISR since a crash;
+//! - damage that no replica could repair.
+//!
+//! The cases are as follows. They err towards keeping records.
+//!
+//! - A tail that the leader lacks is truncated if the replica has missed no loss and the tail is
+//!   above its high watermark. Otherwise it is set aside, from where the logs diverge.
+//! - A compacted log that is fetched again is deleted where the leader has the same offsets and
+//!   leader epochs. Where the leader has a gap, the records repair it or are set aside.
+//! - A replica that has moved away is deleted if it has missed no loss and the partition has a
+//!   leader. It is set aside if it has missed a loss, or if the partition has lost all its
+//!   replicas.
+//! - Such a replica stays while this node is connected to no leader but a complete replica exists,
+//!   and while the leader's disk is full, hung or failed. It is neither compacted nor expired then.
+//! - Records of a partition that dates from a single node are set aside on a node to which the
+//!   metadata has never moved it, as after a recovery.
+//! - The copy of an interrupted move between shards is set aside if the partition lacks some of its
+//!   records at the next start, or if that shard finds damage then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

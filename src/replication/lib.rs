@@ -23,6 +23,31 @@
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
 //! first.
+//!
+//! # Invariants
+//!
+//! `src/docs/replication.md` lists what clients can rely on. It follows from these rules:
+//!
+//! 1. A follower confirms only what it has stored. `Refused` precedes the `Confirmed` of a frame of
+//!    which anything was skipped.
+//! 2. The high watermark waits for a replica from the moment it is proposed for the ISR, and until
+//!    its removal is committed. It does not advance while the ISR is below the minimum.
+//! 3. The leader is in the ISR. A replica that leaves an ISR below its minimum stays eligible to
+//!    lead, because nothing is committed without it.
+//! 4. A replica in the ISR does not truncate what may be committed. It asks the controller to make
+//!    it the leader instead.
+//! 5. A restart ends a leadership, so an offset and an epoch never name two different batches.
+//! 6. A new leader does not know the high watermark until the ISR has confirmed its log. Until then
+//!    a fetch gets only records that are known to be committed, with a high watermark of -1.
+//! 7. A coordinator's record is appended in the leader epoch in which it was decided, or not at
+//!    all.
+//! 8. A transaction coordinator sends a final error only after a write of its own was replicated,
+//!    so a deposed one never does.
+//! 9. A node that has been paused, or that lacks fresh responses of a majority or their newest
+//!    metadata, may be deposed without knowing it. It answers NOT_COORDINATOR, and
+//!    NOT_LEADER_OR_FOLLOWER to ListOffsets. A node whose links have closed can be fenced up to
+//!    1.5 s before it notices. Its successor as a group coordinator waits for that, unless it saw
+//!    the process exit. ListOffsets can return an earlier end meanwhile.
 
 pub mod frame;
 pub mod replicator;

@@ -4,6 +4,11 @@
 //! A *pass* reads a set's partitions up to the log end offsets at its start. Each partition keeps
 //! its position, so a further pass reads only what is new. A move completes after a pass so short
 //! that little was appended during it. The passes of all sets share the node's scrub rate.
+//!
+//! The leader scrubs if it is the only replica of the target, if the move adds no replica, or if it
+//! has records from before its own start, because a restart forgets where damage was found. Damage
+//! that arises after the scrub counts only once a read has found it. A replica that has moved away
+//! does not repair the others.
 
 use std::collections::{BTreeSet, VecDeque};
 

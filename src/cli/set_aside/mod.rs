@@ -21,12 +21,18 @@ use thalweg_wire::set_aside::{CopyAddress, ListedCopy};
 #[derive(Clone, Debug, Subcommand)]
 pub enum SetAside {
     /// List the copies of all nodes. Exits with 75 if a node could not be queried.
+    ///
+    /// Needs Describe on the cluster.
     #[command(after_help = "Example:\n  thalweg cluster set-aside list")]
     List {
         #[command(flatten)]
         broker: Broker,
     },
     /// Append the records of a copy to their partition, at new offsets. The copy stays.
+    ///
+    /// With --to, the partition is the original number modulo that topic's partitions. Needs Read
+    /// and Write on the topics, and client quotas apply. Exits with 1 if the copy has damaged
+    /// records, and with 75 if the node sends no records for 30 s.
     #[command(after_help = "Example:\n  thalweg cluster set-aside restore 2.0.1 --to recovered")]
     Restore {
         /// The copy, as 'list' shows it.
@@ -39,6 +45,8 @@ pub enum SetAside {
         broker: Broker,
     },
     /// Delete copies for good. Without --execute, only shows them.
+    ///
+    /// Needs Delete on the topic. A copy can grow, so list it again before you delete it.
     #[command(after_help = "Example:\n  thalweg cluster set-aside delete 2.0.1 --execute")]
     Delete {
         /// The copies, as 'list' shows them.

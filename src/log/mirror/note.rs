@@ -1,7 +1,8 @@
 //! The journal note of a copied entry.
 //!
-//! Both clusters count producer ids from zero. With producer state for a copied batch, a local
-//! producer's batch could be acknowledged as its duplicate. So only transactions are tracked.
+//! The two clusters may give the same producer id to different producers. With producer state for a
+//! copied batch, a local producer's batch could be acknowledged as its duplicate. So only
+//! transactions are tracked.
 //!
 //! Little-endian: `copied_key` of the producer i64, role u16, records i32, `SIGNATURE` i16.
 

@@ -12,6 +12,13 @@
 //!
 //! Start reading at `repairer`, then `range` and `choice`; `tail` is a rarer case. `source` serves
 //! requests, and `message` has the wire format.
+//!
+//! A record that only the leader has flushed can be damaged before any follower has it. If an
+//! in-sync or eligible replica lacks it, it was never committed, so the leader hands the set to
+//! that replica and truncates the record. A replica that has restarted may have been rolled back,
+//! so in that case the catch-up waits until all eligible replicas have answered. If only other
+//! replicas answer, the range becomes a reported gap, and its producer may be told that a resent
+//! batch is stored.
 
 mod choice;
 mod message;

@@ -1,7 +1,10 @@
 //! The connections of one core, each a small state machine over a non-blocking socket.
 //!
-//! The ring reports readiness; `recv` and `sendmsg` are separate system calls. "Sockets" in
-//! `src/docs/internals.md` explains why.
+//! The ring reports readiness; `recv` and `sendmsg` are separate system calls. Only zero-copy sends
+//! go through the ring. Multishot receives and batched sends would save little, because most system
+//! time is spent inside TCP either way (`cargo bench --bench socket_calls`). A multishot receive
+//! would also accept bytes before the shard has admitted their memory, and large requests would
+//! need another copy.
 
 use std::net::Shutdown;
 use std::rc::Rc;

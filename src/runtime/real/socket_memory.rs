@@ -4,6 +4,9 @@
 //! only at the cgroup's limit (`__sk_mem_raise_allocated`), where the next page fault invokes the
 //! OOM killer. Buffers that are small enough for all connections at once would slow every client
 //! down. So the buffers may use whatever memory is free, and a thread watches how much that is.
+//!
+//! Buffers that take the whole reserve before a core reacts can still get the process killed. Only
+//! `max.connections` prevents that.
 
 use std::cmp::Reverse;
 use std::os::fd::AsRawFd;

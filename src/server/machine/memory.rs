@@ -1,4 +1,22 @@
 //! The division of the machine's or the cgroup's memory among the broker's buffers and caches.
+//!
+//! "State of clients" in `src/docs/operations.md` has the main limits that result. These are the
+//! others, in 256 MiB and in 1 GiB with two shards:
+//!
+//! | state | 256 MiB | 1 GiB | beyond the limit |
+//! |---|---|---|---|
+//! | partitions in fetch sessions | 6,500 | 19,000 | fetches get no session |
+//! | partitions in waiting fetches | 13,000 | 39,000 | fetches return at once |
+//! | partitions in share sessions | 3,400 | 9,000 | SHARE_SESSION_LIMIT_REACHED |
+//! | share groups | 170 | 420 | GROUP_MAX_SIZE_REACHED |
+//! | offsets in large groups | 50,000 | 120,000 | INVALID_COMMIT_OFFSET_SIZE |
+//! | SCRAM credentials or quotas | 8,500 | 29,000 | INVALID_REQUEST |
+//! | groups with configs | 4,000 | 16,000 | INVALID_REQUEST |
+//! | aborted transactions, per partition | 170,000 | 700,000 | POLICY_VIOLATION |
+//! | topics with a history in the console | 100 | 250 | it begins when they are viewed |
+//!
+//! Stored state is always loaded, also beyond its limit, as after a failover. The limits on groups,
+//! transactional ids and producers then rise, and the others do not.
 
 use std::sync::OnceLock;
 

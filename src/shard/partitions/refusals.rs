@@ -11,6 +11,10 @@
 //! the partition did not exist yet. Where that is possible, a batch behind a gap is itself refused
 //! once. Producers resend from their oldest batch in flight, so if the same batch comes again the
 //! gap is real, and Kafka's rules apply.
+//!
+//! As in Kafka, a replica knows producers only from the batches that it has stored. If a batch is
+//! deleted while its producer still retries it, and a replica that never had it becomes the leader,
+//! it is written again. Later batches may then get OUT_OF_ORDER_SEQUENCE_NUMBER.
 
 use std::collections::BTreeMap;
 

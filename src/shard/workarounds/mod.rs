@@ -5,7 +5,7 @@
 //! May use: `config`, `connection`, `message`, `view`, `machine`. Used by: `clients`, `api`.
 //!
 //! `Workaround` lists all of them and says which libraries get each. `client.workarounds.enable`
-//! switches them off. The table in `src/docs/compatibility.md` has the symptoms.
+//! switches them off. `disconnect` and `apply` describe the symptoms in librdkafka.
 
 mod apply;
 pub mod disconnect;

@@ -53,7 +53,7 @@ fn the_limits_on_state_do_not_depend_on_the_size_that_is_set_for_the_cache() {
     }
 }
 
-/// Returns the limits in the order of the table in the manual.
+/// Returns the limits on the state of clients.
 fn counts(mib: u64, shards: usize) -> [u64; 8] {
     let limits = budget(mib, shards, &[]).limits();
     [
