@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 use crate::support::http::get;
-use crate::support::metric_names::assert_documented;
+use crate::support::metric_names::{OF_EVERY_NODE, assert_documented};
 use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 use thalweg::runtime::probe::free_ports;
 
@@ -193,7 +193,7 @@ fn readmes_table_of_metrics_equals_what_is_served() {
         (sum(&page, "thalweg_requests_total", "api=") > 0.0).then_some(page)
     });
 
-    assert_documented(&page, &["Metrics and health"]);
+    assert_documented(&page, &OF_EVERY_NODE);
 }
 
 #[test]

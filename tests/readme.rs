@@ -9,20 +9,19 @@
 
 mod blocks;
 mod container;
+mod generated;
 mod image;
 mod outputs;
 mod security;
 mod session;
 mod transcript;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use crate::support::loadgen;
 use blocks::{Block, readme, spans, split, table};
 use session::Session;
-use thalweg::log::TOPIC_CONFIGS;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
@@ -341,35 +340,6 @@ fn inline_commands_use_only_valid_arguments() {
     }
 
     assert!(checked >= 10, "only {checked} were found");
-}
-
-#[test]
-fn the_table_of_topic_configs_equals_the_programs() {
-    let documented = table(&readme(), "## Topic configs").into_iter();
-    let documented: BTreeSet<Vec<String>> = documented.map(|cells| cells[..2].to_vec()).collect();
-
-    let code = |text: &str| match text {
-        "" => String::new(),
-        text => format!("`{text}`"),
-    };
-    let actual = TOPIC_CONFIGS.iter().filter(|key| key.acts);
-    let actual = actual.map(|key| vec![code(key.name), code(key.default)]);
-
-    let actual: BTreeSet<Vec<String>> = actual.collect();
-    let wrong: Vec<_> = documented.symmetric_difference(&actual).collect();
-    assert!(wrong.is_empty(), "README or the program only: {wrong:?}");
-}
-
-#[test]
-fn the_topic_configs_without_effect_are_listed() {
-    let readme = readme();
-    let mut paragraphs = readme.split("\n\n");
-    let list = paragraphs.find(|it| it.starts_with("These topic configs have no effect"));
-
-    let idle = TOPIC_CONFIGS.iter().filter(|key| !key.acts);
-
-    let idle: BTreeSet<String> = idle.map(|key| key.name.to_owned()).collect();
-    assert_eq!(BTreeSet::from_iter(spans(list.expect("a list"))), idle);
 }
 
 #[test]

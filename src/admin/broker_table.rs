@@ -14,8 +14,9 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     optional("advertised.listeners", String)
         .short("advertise")
         .doc(
-            "The address advertised to clients: HOST:PORT, or NAME://HOST:PORT for each of \
-             several listeners.",
+            "The address advertised to clients: HOST:PORT, or NAME://HOST:PORT for each of several \
+             listeners. Not set: the listener's address. A wildcard then advertises the address \
+             that the client reached, and localhost to clients from a container's gateway.",
         ),
     key("allow.buffered", Boolean, "false")
         .doc("Where the file system refuses direct I/O, go through the page cache with fdatasync."),
@@ -25,9 +26,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("auto.create.topics.enable", Boolean, "true")
         .short("auto-create-topics")
         .doc("Create topics that clients name and that do not exist."),
-    optional("broker.id", Int).doc(
-        "The node id. Not set: the id in the data directory, or the position in `peers`, or 1.",
-    ),
+    optional("broker.id", Int).doc("The older name of node.id."),
     optional("broker.rack", String).doc(
         "This node's rack or zone. The replicas of a new partition are placed in different racks.",
     ),
@@ -52,9 +51,10 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
              numbers. Not set, or one: this node is alone. With a single role in process.roles: \
              the controllers.",
         ),
-    optional("cores", Int)
-        .bounds(Between(1, 256))
-        .doc("Cores to run on, one thread each. Not set: the CPUs this process may use."),
+    optional("cores", Int).bounds(Between(1, 256)).doc(
+        "Cores to run on, one thread each. Not set: the CPUs that this process may use, but at \
+         most one for each 128 MiB of memory beyond the first 64.",
+    ),
     optional("cpu.pinning.enable", Boolean)
         .doc("Pin each thread to one CPU. Not set: only if the broker uses every CPU that it may."),
     key("default.replication.factor", Int, "1")
@@ -149,7 +149,10 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .doc("The session timeout of share group members."),
     key("idle.poll.us", Int, "100")
         .bounds(Between(0, 1_000))
-        .doc("How long an idle core busy-polls when it expects work soon; 0: never."),
+        .doc(
+            "How long an idle core busy-polls when it expects work soon; 0: never. With the driver \
+             `glommio`, a pinned core always polls for this time, and others never.",
+        ),
     key("index.cache.bytes", Long, "134217728")
         .at_least(1 << 20)
         .doc("Memory of each shard for the indexes of sealed segments."),
@@ -169,14 +172,15 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .bounds(Between(1, 1000))
         .doc(
             "The maximum number of broker ids that this node advertises; further shards share \
-             them, unless each has a port.",
+             them, unless each has a port. Give all nodes the same value.",
         ),
     key("listener.layout", String, "auto")
         .bounds(OneOf(&["auto", "core", "node", "ports"]))
         .doc(
-            "How this node appears to clients: `core`, a broker per shard behind one port; \
-             `node`, one broker; `auto`, chosen by the client's name and version; `ports`, a \
-             broker per shard on consecutive ports.",
+            "How this node appears to clients: `core`, a broker per shard behind one port, except \
+             for known admin clients; `node`, one broker; `auto`, chosen by the client's name and \
+             version; `ports`, a broker per shard on consecutive ports, on a single node only. Not \
+             set: `node` in a cluster. Give all nodes the same value.",
         ),
     key(
         "listener.security.protocol.map",
@@ -190,15 +194,20 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .per_broker()
         .doc(
             "Where clients connect: HOST:PORT, or NAME://HOST:PORT of several listeners, whose \
-             security is in listener.security.protocol.map.",
+             security is in listener.security.protocol.map. 0.0.0.0, [::] and an empty host take \
+             IPv4 and IPv6; 0.0.0.0 takes only IPv4 if another static listener has an IPv6 address \
+             on its port. A dynamic list overrides the file's until it is unset, and a restart \
+             skips its listeners whose ports are taken. The connections of a removed listener \
+             close within five seconds.",
         ),
     key("log.cleaner.dedupe.buffer.size", Long, "134217728")
         .dynamic()
         .doc("Memory for the key map of compaction, over all shards: 28 bytes per key."),
     key("log.dir", String, "./thalweg-data").doc("The data directory, if log.dirs is not set."),
-    optional("log.dirs", String)
-        .short("data-dir")
-        .doc("The data directory; created if it does not exist."),
+    optional("log.dirs", String).short("data-dir").doc(
+        "The data directories, one for each disk, separated by commas. They are created if they do \
+         not exist.",
+    ),
     key("log.retention.check.interval.ms", Long, "300000")
         .at_least(1)
         .doc(
@@ -220,11 +229,17 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("max.connection.creation.rate", Int, "2147483647")
         .at_least(1)
         .dynamic()
-        .doc("New connections a second, averaged over ten seconds; further ones wait."),
+        .doc(
+            "New connections a second, averaged over ten seconds. Further ones wait for up to half \
+             a minute. It may have the prefix listener.name.NAME.",
+        ),
     key("max.connections", Int, "2147483647")
         .at_least(0)
         .dynamic()
-        .doc("The maximum number of connections; further ones are closed."),
+        .doc(
+            "The maximum number of connections. Further ones are closed, unlike in Kafka. It may \
+             have the prefix listener.name.NAME.",
+        ),
     key("max.connections.per.ip", Int, "2147483647")
         .at_least(0)
         .dynamic()
@@ -237,8 +252,10 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .doc("The maximum number of cached fetch sessions."),
     optional("metrics", String)
         .doc("Where metrics and health are served over HTTP: HOST:PORT. Not set: nowhere."),
-    key("metrics.allow.remote", Boolean, "false")
-        .doc("Allow metrics on a non-local address. There is no authentication."),
+    key("metrics.allow.remote", Boolean, "false").doc(
+        "Allow metrics on a non-local address without metrics.login, so that anyone who reaches \
+         the port can read them.",
+    ),
     optional("node.id", Int).bounds(Between(0, 65_535)).doc(
         "The node id. Not set: the id in the data directory, or the position in `peers`, or 1.",
     ),
@@ -263,7 +280,10 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .doc("How often committed offsets are checked for their age."),
     key("offsets.retention.minutes", Int, "10080")
         .at_least(1)
-        .doc("How long offsets of an empty group are kept."),
+        .doc(
+            "How long offsets of an empty group are kept. A group's coordinator expires them for \
+             all replicas, so give all brokers the same value.",
+        ),
     key("offsets.topic.num.partitions", Int, "50")
         .bounds(Between(1, 200_000))
         .doc("The partition count with which __consumer_offsets is created."),
@@ -328,6 +348,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("zero.copy.send", String, "auto")
         .bounds(OneOf(&["auto", "on", "off"]))
         .doc(
-            "Zero-copy sends from 16 KiB up: `on`; `off`; `auto`, unless the kernel copies anyway.",
+            "Zero-copy sends from 16 KiB up: `on`; `off`; `auto`, unless the kernel copies anyway. \
+             The kernel may hold 16 MiB for each core, and in all a quarter of `ulimit -l`; beyond \
+             that, sends are copied.",
         ),
 ];

@@ -16,7 +16,7 @@ pub const GROUP_BOUNDS: &[BrokerKey] = &[
         "false",
     )
     .dynamic()
-    .doc("Create topics for dead letters of share groups that do not exist."),
+    .doc("Create a share group's dead-letter topic if it does not exist."),
     key("errors.deadletterqueue.topic.name.prefix", String, "dlq.")
         .dynamic()
         .doc("The required name prefix of dead-letter topics; empty: any name."),

@@ -2,7 +2,11 @@
 //! match `GroupConfig` in Apache Kafka 4.4.
 
 use thalweg_log::ConfigKind;
+use thalweg_log::config_table::Bounds;
 
+use super::broker_key::BrokerKey;
+use super::broker_table::BROKER_CONFIGS;
+use super::streams_table::STREAMS_CONFIGS;
 use Values::{Begin, Boolean, List, OneOf, Topic};
 
 /// The definition of a group config key.
@@ -73,6 +77,34 @@ const fn number(name: &'static str, least: i64, default: &'static str) -> GroupK
     key(name, Values::Number { least, range }, default)
 }
 
+/// Defines the key with which one group overrides the broker key `group.NAME`. It is called `NAME`,
+/// and has that key's minimum, default and description. Any other name does not compile.
+const fn overriding(broker_name: &'static str) -> GroupKey {
+    let broker = match find_in(BROKER_CONFIGS, broker_name) {
+        Some(broker) => broker,
+        None => find_in(STREAMS_CONFIGS, broker_name).expect("a broker key"),
+    };
+    let Bounds::Between(least, _) = broker.bounds else {
+        panic!("the broker key must be a number with a minimum");
+    };
+    let (_, name) = broker_name.split_at("group.".len());
+    number(name, least, broker.default.expect("a default"))
+        .broker_name(broker_name)
+        .doc(broker.doc)
+}
+
+const fn find_in(table: &'static [BrokerKey], name: &str) -> Option<&'static BrokerKey> {
+    let mut index = 0;
+    while index < table.len() {
+        // A const function cannot compare strings with `==`.
+        if table[index].name.eq_ignore_ascii_case(name) {
+            return Some(&table[index]);
+        }
+        index += 1;
+    }
+    None
+}
+
 impl GroupKey {
     const fn broker_name(mut self, name: &'static str) -> Self {
         self.broker_name = name;
@@ -93,8 +125,8 @@ impl GroupKey {
     }
 }
 
-const AT_ONCE: &str =
-    "How long Kafka waits between two assignments; here partitions are assigned immediately.";
+const AT_ONCE: &str = "How long Kafka waits between two assignments. This has no effect here, \
+    because partitions are assigned immediately.";
 
 /// All group config keys, sorted by name.
 pub const GROUP_CONFIGS: &[GroupKey] = &[
@@ -102,28 +134,28 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
         .broker_name("group.consumer.assignment.interval.ms")
         .range(Range::Fixed(0, 15_000))
         .doc(AT_ONCE),
-    number("consumer.heartbeat.interval.ms", 1, "5000")
-        .broker_name("group.consumer.heartbeat.interval.ms")
-        .range(Range::Broker(
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
-        ))
-        .doc("How often members of a consumer group are to send heartbeats."),
-    number("consumer.session.timeout.ms", 1, "45000")
-        .broker_name("group.consumer.session.timeout.ms")
-        .range(Range::Broker(
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
-        ))
-        .doc("The session timeout of consumer group members."),
+    overriding("group.consumer.heartbeat.interval.ms").range(Range::Broker(
+        "group.consumer.min.heartbeat.interval.ms",
+        "group.consumer.max.heartbeat.interval.ms",
+    )),
+    overriding("group.consumer.session.timeout.ms").range(Range::Broker(
+        "group.consumer.min.session.timeout.ms",
+        "group.consumer.max.session.timeout.ms",
+    )),
     key(
         "errors.deadletterqueue.copy.record.enable",
         Boolean,
         "false",
     )
-    .doc("Dead letters have the record itself, not only where it came from."),
-    key("errors.deadletterqueue.topic.name", Topic, "")
-        .doc("The dead-letter topic of a share group; empty: none."),
+    .doc("Copy the key and value of a record to the dead-letter topic, not only its origin."),
+    key("errors.deadletterqueue.topic.name", Topic, "").doc(
+        "The topic to which a share group's rejected records, and those at the delivery limit, are \
+         written (KIP-1191), with the origin and cause in `__dlq.errors.*` headers. Its name must \
+         start with the broker's errors.deadletterqueue.topic.name.prefix. It must have \
+         errors.deadletterqueue.group.enable=true, or be created automatically; otherwise the \
+         record is only archived, and the log says why. Failed writes are retried, and a crash can \
+         duplicate one.",
+    ),
     number("share.assignment.interval.ms", 0, "1000")
         .broker_name("group.share.assignment.interval.ms")
         .range(Range::Fixed(0, 15_000))
@@ -132,20 +164,14 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
         "Where a share group begins that has read nothing: `earliest`, `latest`, or \
          `by_duration:` and how long ago, such as `PT1H`.",
     ),
-    number("share.delivery.count.limit", 2, "5")
-        .broker_name("group.share.delivery.count.limit")
-        .range(Range::Broker(
-            "group.share.min.delivery.count.limit",
-            "group.share.max.delivery.count.limit",
-        ))
-        .doc("The maximum number of delivery attempts for a record."),
-    number("share.heartbeat.interval.ms", 1, "5000")
-        .broker_name("group.share.heartbeat.interval.ms")
-        .range(Range::Broker(
-            "group.share.min.heartbeat.interval.ms",
-            "group.share.max.heartbeat.interval.ms",
-        ))
-        .doc("How often members of a share group are to send heartbeats."),
+    overriding("group.share.delivery.count.limit").range(Range::Broker(
+        "group.share.min.delivery.count.limit",
+        "group.share.max.delivery.count.limit",
+    )),
+    overriding("group.share.heartbeat.interval.ms").range(Range::Broker(
+        "group.share.min.heartbeat.interval.ms",
+        "group.share.max.heartbeat.interval.ms",
+    )),
     key(
         "share.isolation.level",
         OneOf(&["read_committed", "read_uncommitted"]),
@@ -155,58 +181,35 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
         "Whether a share group gets records of transactions before they are committed, and of \
          those that are aborted.",
     ),
-    number("share.partition.max.record.locks", 100, "2000")
-        .broker_name("group.share.partition.max.record.locks")
-        .range(Range::Broker(
-            "group.share.min.partition.max.record.locks",
-            "group.share.max.partition.max.record.locks",
-        ))
-        .doc("How many records of a partition the group may have in flight."),
-    number("share.record.lock.duration.ms", 1_000, "30000")
-        .broker_name("group.share.record.lock.duration.ms")
-        .range(Range::Broker(
-            "group.share.min.record.lock.duration.ms",
-            "group.share.max.record.lock.duration.ms",
-        ))
-        .doc("How long a member may keep a record before another gets it."),
+    overriding("group.share.partition.max.record.locks").range(Range::Broker(
+        "group.share.min.partition.max.record.locks",
+        "group.share.max.partition.max.record.locks",
+    )),
+    overriding("group.share.record.lock.duration.ms").range(Range::Broker(
+        "group.share.min.record.lock.duration.ms",
+        "group.share.max.record.lock.duration.ms",
+    )),
     key("share.renew.acknowledge.enable", Boolean, "true")
         .doc("Whether members may keep records for longer than their lock lasts."),
-    number("share.session.timeout.ms", 1, "45000")
-        .broker_name("group.share.session.timeout.ms")
-        .range(Range::Broker(
-            "group.share.min.session.timeout.ms",
-            "group.share.max.session.timeout.ms",
-        ))
-        .doc("The session timeout of share group members."),
-    number("streams.assignment.interval.ms", 0, "1000")
-        .broker_name("group.streams.assignment.interval.ms")
-        .range(Range::Fixed(0, 15_000))
-        .doc("The minimum time between task assignments."),
+    overriding("group.share.session.timeout.ms").range(Range::Broker(
+        "group.share.min.session.timeout.ms",
+        "group.share.max.session.timeout.ms",
+    )),
+    overriding("group.streams.assignment.interval.ms").range(Range::Fixed(0, 15_000)),
     key("streams.assignor.name", OneOf(&["sticky"]), "sticky")
         .broker_name("group.streams.assignors")
         .doc("The task assignor; only one is supported."),
-    number("streams.heartbeat.interval.ms", 1, "5000")
-        .broker_name("group.streams.heartbeat.interval.ms")
-        .range(Range::Broker(
-            "group.streams.min.heartbeat.interval.ms",
-            "group.streams.max.heartbeat.interval.ms",
-        ))
-        .doc("How often members of a streams group are to send heartbeats."),
-    number("streams.initial.rebalance.delay.ms", 0, "3000")
-        .broker_name("group.streams.initial.rebalance.delay.ms")
-        .doc("How long an empty streams group waits for more members before it gives out tasks."),
-    number("streams.num.standby.replicas", 0, "0")
-        .broker_name("group.streams.num.standby.replicas")
-        .range(Range::AtMost(2))
-        .doc("How many other processes follow the state of each task, to take it over."),
+    overriding("group.streams.heartbeat.interval.ms").range(Range::Broker(
+        "group.streams.min.heartbeat.interval.ms",
+        "group.streams.max.heartbeat.interval.ms",
+    )),
+    overriding("group.streams.initial.rebalance.delay.ms"),
+    overriding("group.streams.num.standby.replicas").range(Range::AtMost(2)),
     key("streams.rack.aware.assignment.tags", List, "")
         .broker_name("group.streams.rack.aware.assignment.tags")
-        .doc("By which tags Kafka spreads standby tasks; here they are not."),
-    number("streams.session.timeout.ms", 1, "45000")
-        .broker_name("group.streams.session.timeout.ms")
-        .range(Range::Broker(
-            "group.streams.min.session.timeout.ms",
-            "group.streams.max.session.timeout.ms",
-        ))
-        .doc("The session timeout of streams group members."),
+        .doc("The tags by which Kafka spreads standby tasks. This has no effect here."),
+    overriding("group.streams.session.timeout.ms").range(Range::Broker(
+        "group.streams.min.session.timeout.ms",
+        "group.streams.max.session.timeout.ms",
+    )),
 ];

@@ -5,6 +5,9 @@
 //! Must not know: the data path: connections, journals, how a value takes effect.
 //! May use: `base`, `wire`, `log` (config keys), `cluster`. Used by: `shard`, `server`, `cli`.
 //!
+//! Each key is defined once, in a table here or, for topics, in `log`. Validation, DescribeConfigs
+//! and `src/docs/config-keys.md` all read that definition.
+//!
 //! Start reading at `broker_table`, then `broker_config` and `in_force`; for requests at
 //! `creation`, then `alteration`.
 
@@ -18,6 +21,7 @@ mod ignored_keys;
 pub mod listener_key;
 mod no_op_table;
 pub mod security_keys;
+pub mod security_table;
 mod streams_table;
 mod topic_defaults;
 
@@ -41,9 +45,6 @@ pub mod error;
 
 #[doc(hidden)]
 pub mod compat;
-
-#[cfg(test)]
-mod tests;
 
 pub use broker_config::{BrokerConfig, BrokerConfigError};
 pub use broker_key::{BrokerKey, Named, Update};

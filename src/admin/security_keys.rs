@@ -1,4 +1,4 @@
-//! The keys of TLS, SASL, the authorizer, the audit log and the console's schema registry.
+//! The names and values of the keys in `security_table`.
 //!
 //! They are static, and some values are secrets. So they are stored apart from the other keys, and
 //! no listing, error or `Debug` output contains a value.
@@ -6,75 +6,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use Kind::{Boolean, Number, OneOf, Secret, Text};
+use super::security_table::SecurityKind::{self, Boolean, Number, OneOf, Secret, Text};
+use super::security_table::{OF_LISTENER, SecurityDefinition};
 
 const LISTENER_PREFIX: &str = "listener.name.";
-
-/// The values that a key accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Text,
-    /// Text that contains a password or a private key.
-    Secret,
-    Boolean,
-    /// A whole number that is not negative.
-    Number,
-    OneOf(&'static [&'static str]),
-}
-
-/// The keys that apply to the whole broker, sorted by name.
-const OF_BROKER: &[(&str, Kind)] = &[
-    ("allow.everyone.if.no.acl.found", Boolean),
-    ("audit.log.file", Text),
-    ("authorizer.log.only", Boolean),
-    ("console.schema.registry.basic.auth.user.info", Secret),
-    ("console.schema.registry.ssl.keystore.location", Text),
-    ("console.schema.registry.ssl.keystore.password", Secret),
-    ("console.schema.registry.ssl.truststore.location", Text),
-    ("console.schema.registry.ssl.truststore.password", Secret),
-    ("console.schema.registry.url", Text),
-    ("java.security.auth.login.config", Text),
-    ("peer.encryption.enable", Boolean),
-    ("peer.secret.stage", OneOf(&["accept", "send", "require"])),
-    ("sasl.initial.users.file", Text),
-    ("super.users", Text),
-];
-
-/// The keys that may have the prefix of a listener, or of a listener and a mechanism.
-const OF_LISTENER: &[(&str, Kind)] = &[
-    ("connections.max.reauth.ms", Number),
-    ("principal.builder.class", Text),
-    ("sasl.enabled.mechanisms", Text),
-    ("sasl.jaas.config", Secret),
-    ("sasl.oauthbearer.allow.unverified.audience", Boolean),
-    ("sasl.oauthbearer.allow.unverified.issuer", Boolean),
-    ("sasl.oauthbearer.clock.skew.seconds", Number),
-    ("sasl.oauthbearer.expected.audience", Text),
-    ("sasl.oauthbearer.expected.issuer", Text),
-    ("sasl.oauthbearer.jwks.endpoint.refresh.ms", Number),
-    ("sasl.oauthbearer.jwks.endpoint.url", Text),
-    ("sasl.oauthbearer.jwt.validator.class", Text),
-    ("sasl.oauthbearer.sub.claim.name", Text),
-    ("sasl.server.callback.handler.class", Text),
-    ("ssl.ca.location", Text),
-    ("ssl.certificate.location", Text),
-    ("ssl.cipher.suites", Text),
-    ("ssl.client.auth", OneOf(&["none", "requested", "required"])),
-    ("ssl.enabled.protocols", Text),
-    ("ssl.engine.factory.class", Text),
-    ("ssl.key.location", Text),
-    ("ssl.key.password", Secret),
-    ("ssl.keystore.certificate.chain", Secret),
-    ("ssl.keystore.key", Secret),
-    ("ssl.keystore.location", Text),
-    ("ssl.keystore.password", Secret),
-    ("ssl.keystore.type", Text),
-    ("ssl.principal.mapping.rules", Text),
-    ("ssl.truststore.certificates", Secret),
-    ("ssl.truststore.location", Text),
-    ("ssl.truststore.password", Secret),
-    ("ssl.truststore.type", Text),
-];
 
 /// The parsed name of a security config: `KEY`, or `listener.name.SCOPE.KEY`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +19,7 @@ pub struct SecurityKey {
     pub scope: Option<String>,
     /// Kafka's name without a prefix.
     pub key: &'static str,
-    kind: Kind,
+    kind: SecurityKind,
 }
 
 /// The values of the security keys, by their full names in Kafka's spelling.
@@ -97,21 +32,26 @@ impl SecurityKey {
         // A hyphen has the length of a dot, so positions in `dotted` are positions in `name`.
         let dotted = name.replace('-', ".");
         let Some(rest) = dotted.strip_prefix(LISTENER_PREFIX) else {
-            let mut all = OF_BROKER.iter().chain(OF_LISTENER);
-            let &(key, kind) = all.find(|(key, _)| *key == dotted)?;
-            let scope = None;
-            return Some(Self { scope, key, kind });
+            return Some(Self::new(None, SecurityDefinition::find(&dotted)?));
         };
-        OF_LISTENER.iter().find_map(|&(key, kind)| {
-            let length = rest.strip_suffix(key)?.strip_suffix('.')?.len();
+        OF_LISTENER.iter().find_map(|key| {
+            let length = rest.strip_suffix(key.name)?.strip_suffix('.')?.len();
             let scope = Some(name[LISTENER_PREFIX.len()..][..length].to_ascii_lowercase());
-            (length > 0).then_some(Self { scope, key, kind })
+            (length > 0).then(|| Self::new(scope, key))
         })
+    }
+
+    fn new(scope: Option<String>, definition: &SecurityDefinition) -> Self {
+        Self {
+            scope,
+            key: definition.name,
+            kind: definition.kind,
+        }
     }
 
     /// Returns the names of all security keys, without prefixes.
     pub fn all() -> impl Iterator<Item = &'static str> {
-        OF_BROKER.iter().chain(OF_LISTENER).map(|(key, _)| *key)
+        SecurityDefinition::all().map(|key| key.name)
     }
 
     /// Returns the full name in Kafka's spelling.
@@ -158,6 +98,17 @@ impl SecurityValues {
     /// Returns the value of the key with this full name. Booleans and choices are in lower case.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
+    }
+
+    /// Like `get`, but returns the default of a key that is not set.
+    pub fn get_or_default(&self, name: &str) -> Option<&str> {
+        self.get(name)
+            .or_else(|| SecurityDefinition::find(name)?.default)
+    }
+
+    /// Returns whether a Boolean key is true, as set or by default.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.get_or_default(name) == Some("true")
     }
 
     /// Returns the keys that are set.
@@ -213,13 +164,31 @@ mod tests {
     }
 
     #[test]
-    fn no_security_key_is_in_another_table_and_each_is_in_the_manual() {
-        let manual = include_str!("../docs/configuration.md");
+    fn no_security_key_is_in_another_table() {
         for name in SecurityKey::all() {
             assert!(!IGNORED_KEYS.contains(&name), "{name}");
             assert_eq!(BrokerKey::find(name), None);
-            assert!(manual.contains(&format!("`{name}`")), "{name}");
         }
+    }
+
+    #[test]
+    fn every_default_is_a_value_of_its_key() {
+        for definition in SecurityDefinition::all() {
+            if let Some(default) = definition.default {
+                let set = SecurityValues::default().set(&key(definition.name), default);
+                assert_eq!(set, Ok(()));
+            }
+        }
+    }
+
+    #[test]
+    fn links_are_encrypted_and_acls_are_enforced_by_default() {
+        let values = SecurityValues::default();
+
+        assert!(values.is_on("peer.encryption.enable"));
+        assert!(!values.is_on("allow.everyone.if.no.acl.found"));
+        assert!(!values.is_on("authorizer.log.only"));
+        assert_eq!(values.get_or_default("peer.secret.stage"), Some("require"));
     }
 
     #[test]

@@ -1,4 +1,7 @@
 //! Metric definitions and samples, as plain data. Other modules export them.
+//!
+//! Each metric is defined once, beside the code that measures it. `src/docs/metrics.md` is
+//! generated from the text of those definitions, so their arguments must be literals.
 
 use super::time::Span;
 
@@ -32,6 +35,43 @@ impl Metric {
     pub const fn histogram(name: &'static str, help: &'static str) -> Self {
         let kind = MetricKind::Histogram;
         Self { name, help, kind }
+    }
+
+    /// Adds the names of the labels that the metric has besides the shard.
+    #[doc(hidden)]
+    pub const fn by(self, labels: &'static [&'static str]) -> LabelledMetric {
+        LabelledMetric {
+            metric: self,
+            labels,
+        }
+    }
+}
+
+/// The definition of a metric with labels. `Metric` is released, and cannot gain a field.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LabelledMetric {
+    pub metric: Metric,
+    pub labels: &'static [&'static str],
+}
+
+impl LabelledMetric {
+    pub fn whole(&'static self, label: impl Into<String>, value: u64) -> Reading {
+        self.reading(label.into(), ReadingValue::Whole(value))
+    }
+
+    pub fn seconds(&'static self, label: impl Into<String>, span: Span) -> Reading {
+        self.reading(label.into(), ReadingValue::Seconds(span))
+    }
+
+    pub fn spread(&'static self, label: impl Into<String>, spread: SpanHistogram) -> Reading {
+        self.reading(label.into(), ReadingValue::Spread(Box::new(spread)))
+    }
+
+    fn reading(&'static self, label: String, value: ReadingValue) -> Reading {
+        assert_eq!(self.labels.len(), 1, "a reading has one label");
+        Reading::new(&self.metric, value).of(self.labels[0], label)
     }
 }
 

@@ -10,6 +10,7 @@ use super::config::Config;
 use super::doctor::Doctor;
 use super::elect::Elect;
 use super::group::Group;
+use super::help_texts;
 use super::inspect::Inspect;
 use super::manual::Shell;
 use super::mirror::Mirror;
@@ -113,7 +114,7 @@ pub enum Command {
     )]
     Mirror(Mirror),
     /// Show the contents of a stopped broker's data directory, and report corruption.
-    #[command(after_help = "Example:\n  thalweg inspect ./thalweg-data --verify")]
+    #[command(after_help = help_texts::INSPECT)]
     Inspect(Inspect),
     /// Watch the nodes, topics, groups and clients of a cluster, through its console.
     #[command(after_help = "Examples:\n  thalweg top\n  thalweg top --only groups --output json")]
@@ -150,7 +151,7 @@ pub enum Cluster {
     /// Read every replica, verify its checksums, and compare it with the other replicas.
     ///
     /// Exits with 1 if replicas differ or are corrupt, and with 75 if a replica could not be read.
-    #[command(after_help = "Example:\n  thalweg cluster verify --topic orders --rate 100MiB")]
+    #[command(after_help = help_texts::CLUSTER_VERIFY)]
     Verify(Verify),
     /// Run an unclean leader election for partitions whose in-sync replicas will not return.
     ///
@@ -186,8 +187,7 @@ pub enum Cluster {
     /// Balancing waits while a node is missing or being emptied, a partition is under-replicated,
     /// or an operator's move runs. A node moves at most 8 partitions or 1 GiB at a time. One plan
     /// fills at most half of a node's free space, and none of its last GiB.
-    #[command(after_help = "Examples:\n  thalweg cluster balance\n  \
-        thalweg cluster balance --wait 1h")]
+    #[command(after_help = help_texts::CLUSTER_BALANCE)]
     Balance(Balance),
 }
 
@@ -231,7 +231,7 @@ pub enum Topic {
         broker: Broker,
     },
     /// Show the id, durability, leaders, offsets and sizes of one topic or of all topics.
-    #[command(after_help = "Example:\n  thalweg topic describe orders")]
+    #[command(after_help = help_texts::TOPIC_DESCRIBE)]
     Describe {
         name: Option<String>,
         #[command(flatten)]
@@ -363,7 +363,8 @@ pub struct Consume {
         default_value = "read_uncommitted"
     )]
     pub isolation_level: IsolationLevel,
-    /// Record format; `--output json` also selects json.
+    /// Record format; `--output json` also selects json, in which bytes that are not UTF-8 are an
+    /// object with the field base64.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub format: Format,
     #[command(flatten)]

@@ -21,6 +21,7 @@ mod durability;
 pub mod elect;
 mod flag_compat;
 pub mod group;
+mod help_texts;
 pub mod inspect;
 pub mod logs;
 pub mod manual;

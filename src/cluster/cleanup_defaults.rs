@@ -4,6 +4,10 @@
 //! one broker that was started without the cluster's configuration would delete the records of all
 //! replicas. Each broker therefore registers its static defaults, and all delete only what every
 //! running broker would delete.
+//!
+//! DescribeConfigs of a topic shows each key's most generous value. With three different pairs of
+//! time and size, some records stay longer than any broker would keep them. Fenced brokers count
+//! only while they are the majority.
 
 use std::collections::BTreeSet;
 

@@ -5,29 +5,34 @@ use std::sync::Arc;
 
 use thalweg_base::activity::GroupActivity;
 use thalweg_base::limits::{GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX};
-use thalweg_base::{Metric, ShardId, WallMs};
+use thalweg_base::{LabelledMetric, Metric, ShardId, WallMs};
 
 use super::labels::Labels;
 use super::status_notes::status_of;
-use super::text::{OVERFLOW, add_samples, label};
+use super::text::add_samples;
 
-static MEMBERS: Metric = Metric::gauge("thalweg_group_members", "Members of the group.");
-static REBALANCES: Metric = Metric::counter(
+static MEMBERS: LabelledMetric =
+    Metric::gauge("thalweg_group_members", "Members of the group.").by(&["group"]);
+static REBALANCES: LabelledMetric = Metric::counter(
     "thalweg_group_rebalances_total",
     "Rebalances of the group while this node has been its coordinator.",
-);
-static STATUS: Metric = Metric::gauge(
+)
+.by(&["group"]);
+static STATUS: LabelledMetric = Metric::gauge(
     "thalweg_group_status",
     "1 for the group's status: ok, unknown, rewound, falling_behind, stopped or stalled.",
-);
-static LAG_RECORDS: Metric = Metric::gauge(
+)
+.by(&["group", "status"]);
+static LAG_RECORDS: LabelledMetric = Metric::gauge(
     "thalweg_group_lag_records",
     "Offsets that the group has not committed, summed over the topic's partitions.",
-);
-static LAG_SECONDS: Metric = Metric::gauge(
+)
+.by(&["group", "topic"]);
+static LAG_SECONDS: LabelledMetric = Metric::gauge(
     "thalweg_group_lag_seconds",
     "Age of the oldest record that the group has not committed, or 0 if there is none.",
-);
+)
+.by(&["group", "topic"]);
 
 /// The groups of this node.
 #[derive(Debug)]
@@ -132,15 +137,12 @@ impl Groups {
 
     /// Renders members, rebalances and status. The overflow has the number of groups by status.
     fn render_groups(&self, out: &mut String) {
-        let with_status =
-            |labels: &str, status: &str| format!("{labels},{}", label("status", status));
         let (mut rows, mut statuses) = (Vec::new(), Vec::new());
         let (mut overflow_members, mut overflow) = (0, BTreeMap::new());
         for (name, (group, rebalances)) in &self.groups {
             if self.labels.contains(name) {
-                let labels = label("group", name);
-                statuses.push((with_status(&labels, status_of(group)), 1));
-                rows.push((labels, (u64::from(group.members), *rebalances)));
+                statuses.push(([Some(&**name), Some(status_of(group))], 1));
+                rows.push(([Some(&**name)], (u64::from(group.members), *rebalances)));
             } else {
                 overflow_members += u64::from(group.members);
                 *overflow.entry(status_of(group)).or_insert(0_u64) += 1;
@@ -148,10 +150,10 @@ impl Groups {
         }
         if !overflow.is_empty() || self.overflow_rebalances > 0 {
             let counts = (overflow_members, self.overflow_rebalances);
-            rows.push((OVERFLOW.to_owned(), counts));
+            rows.push(([None], counts));
         }
         for (status, count) in overflow {
-            statuses.push((with_status(OVERFLOW, status), count));
+            statuses.push(([None, Some(status)], count));
         }
         add_samples(out, &MEMBERS, &rows, |(members, _)| Some(*members));
         add_samples(out, &REBALANCES, &rows, |(_, rebalances)| Some(*rebalances));
@@ -166,7 +168,7 @@ impl Groups {
             for lag in &group.lags {
                 let seconds = lag_seconds(lag.records, lag.oldest, lag.measured_at.unwrap_or(now));
                 if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
-                    let labels = format!("{},{}", label("group", name), label("topic", &lag.topic));
+                    let labels = [Some(&**name), Some(&*lag.topic)];
                     rows.push((labels, (lag.records, seconds)));
                 } else {
                     let (records, largest) = overflow.unwrap_or((0, None));
@@ -175,7 +177,7 @@ impl Groups {
                 }
             }
         }
-        rows.extend(overflow.map(|lag| (OVERFLOW.to_owned(), lag)));
+        rows.extend(overflow.map(|lag| ([None, None], lag)));
         add_samples(out, &LAG_RECORDS, &rows, |(records, _)| Some(*records));
         add_samples(out, &LAG_SECONDS, &rows, |(_, seconds)| *seconds);
     }

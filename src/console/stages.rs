@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::text::{add_header, add_histogram};
+use super::text::{add_header, add_histogram, labels};
 use thalweg_base::stages::{
     SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
-use thalweg_base::{Metric, ShardId, Span, SpanHistogram, WallMs};
+use thalweg_base::{LabelledMetric, Metric, ShardId, Span, SpanHistogram, WallMs};
 
-static STAGE_SECONDS: Metric = Metric::histogram(
+static STAGE_SECONDS: LabelledMetric = Metric::histogram(
     "thalweg_request_stage_seconds",
     "Time that Produce and Fetch requests spent in each stage. A request counts in every stage of \
      its API, and the stages add up to its total.",
-);
+)
+.by(&["api", "stage"]);
 
 /// The last report of each shard.
 #[derive(Default)]
@@ -44,12 +45,12 @@ impl Stages {
 
     /// Appends the histograms, summed over the shards, in Prometheus' text format.
     pub(super) fn render(&self, out: &mut String) {
-        add_header(out, &STAGE_SECONDS);
+        add_header(out, &STAGE_SECONDS.metric);
         for api in TimedApi::ALL {
             for stage in api.stages() {
                 let sum = self.sum(api, Some(*stage));
-                let labels = format!("api=\"{}\",stage=\"{}\"", api.name(), stage.name());
-                add_histogram(out, STAGE_SECONDS.name, &labels, &sum);
+                let labels = labels(&STAGE_SECONDS, &[Some(api.name()), Some(stage.name())]);
+                add_histogram(out, STAGE_SECONDS.metric.name, &labels, &sum);
             }
         }
     }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use thalweg_base::reading::BUCKET_BOUNDS;
-use thalweg_base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
+use thalweg_base::{
+    LabelledMetric, Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram,
+};
 
 /// The label of the series that stand for all names without series of their own.
-pub(super) const OVERFLOW: &str = "overflow=\"true\"";
+const OVERFLOW: &str = "overflow=\"true\"";
 
 /// Renders the readings of all shards, grouped by metric as the format requires.
 pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
@@ -41,24 +43,35 @@ pub(super) fn add_header(out: &mut String, metric: &Metric) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-/// Appends a metric's header, and a sample for each row that has a `value`. A row starts with its
-/// labels.
-pub(super) fn add_samples<T, V: Display>(
+/// Appends a metric's header, and a sample for each row that has a `value`. A row starts with the
+/// values of its labels, as `labels` takes them.
+pub(super) fn add_samples<const N: usize, T, V: Display>(
     out: &mut String,
-    metric: &Metric,
-    rows: &[(String, T)],
+    labelled: &LabelledMetric,
+    rows: &[([Option<&str>; N], T)],
     value: impl Fn(&T) -> Option<V>,
 ) {
-    add_header(out, metric);
-    for (labels, row) in rows {
+    add_header(out, &labelled.metric);
+    for (values, row) in rows {
         if let Some(value) = value(row) {
-            let _ = writeln!(out, "{}{{{labels}}} {value}", metric.name);
+            let labels = labels(labelled, values);
+            let _ = writeln!(out, "{}{{{labels}}} {value}", labelled.metric.name);
         }
     }
 }
 
+/// Formats a metric's labels with `values`. `None` stands for all names without series of their
+/// own; such labels are replaced by one `OVERFLOW`.
+pub(super) fn labels(labelled: &LabelledMetric, values: &[Option<&str>]) -> String {
+    assert_eq!(labelled.labels.len(), values.len(), "{labelled:?}");
+    let overflow = values.contains(&None).then(|| OVERFLOW.to_owned());
+    let pairs = labelled.labels.iter().zip(values);
+    let named = pairs.filter_map(|(name, value)| Some(label(name, (*value)?)));
+    Vec::from_iter(overflow.into_iter().chain(named)).join(",")
+}
+
 /// Formats one label. Its value may be any text.
-pub(super) fn label(name: &str, value: &str) -> String {
+fn label(name: &str, value: &str) -> String {
     format!("{name}=\"{}\"", escaped(value))
 }
 

@@ -5,54 +5,63 @@ use std::sync::Arc;
 
 use thalweg_base::activity::{TopicActivity, TopicCounts};
 use thalweg_base::limits::TOPIC_SERIES_MAX;
-use thalweg_base::{Metric, ShardId, WallMs};
+use thalweg_base::{LabelledMetric, Metric, ShardId, WallMs};
 
 use super::labels::Labels;
-use super::text::{OVERFLOW, add_samples, label};
+use super::text::add_samples;
 
-type Counter = (Metric, fn(&TopicCounts) -> u64);
+type Counter = (LabelledMetric, fn(&TopicCounts) -> u64);
 
 static COUNTERS: [Counter; 5] = [
     (
         Metric::counter(
             "thalweg_topic_in_records_total",
-            "Records that producers have written.",
-        ),
+            "Records that producers have written, without retries that were not appended again.",
+        )
+        .by(&["topic"]),
         |it| it.in_records,
     ),
     (
         Metric::counter(
             "thalweg_topic_in_bytes_total",
-            "Bytes that producers have written.",
-        ),
+            "Bytes of the batches that producers have written, as they sent them.",
+        )
+        .by(&["topic"]),
         |it| it.in_bytes,
     ),
     (
         Metric::counter(
             "thalweg_topic_out_records_total",
-            "Records sent to consumers.",
-        ),
+            "Records sent to consumers and share groups. Replication, the console and 'thalweg \
+             cluster verify' are left out.",
+        )
+        .by(&["topic"]),
         |it| it.out_records,
     ),
     (
         Metric::counter(
             "thalweg_topic_out_bytes_total",
-            "Bytes of batches sent to consumers.",
-        ),
+            "Bytes of the batches sent to consumers and share groups.",
+        )
+        .by(&["topic"]),
         |it| it.out_bytes,
     ),
     (
         Metric::counter(
             "thalweg_topic_errors_total",
-            "Partitions of Produce, Fetch and ShareFetch requests that got an error.",
-        ),
+            "Partitions of Produce, Fetch and ShareFetch requests that got an error, also a \
+             retriable one.",
+        )
+        .by(&["topic"]),
         |it| it.errors,
     ),
 ];
-static STORED: Metric = Metric::gauge(
+static STORED: LabelledMetric = Metric::gauge(
     "thalweg_topic_stored_bytes",
-    "Bytes of batches in the topic's replicas on this node.",
-);
+    "Bytes of batches in the topic's replicas on this node, without padding and indexes. The value \
+     is some seconds old.",
+)
+.by(&["topic"]);
 
 /// The topics of this node.
 #[derive(Debug)]
@@ -135,14 +144,14 @@ impl Topics {
         let mut overflow_bytes = None;
         for (name, topic) in &self.topics {
             if self.labels.contains(name) {
-                rows.push((label("topic", name), (topic.counts, topic.stored_bytes())));
+                rows.push(([Some(&**name)], (topic.counts, topic.stored_bytes())));
             } else {
                 *overflow_bytes.get_or_insert(0) += topic.stored_bytes();
             }
         }
         if overflow_bytes.is_some() || self.overflow != TopicCounts::default() {
             let bytes = overflow_bytes.unwrap_or(0);
-            rows.push((OVERFLOW.to_owned(), (self.overflow, bytes)));
+            rows.push(([None], (self.overflow, bytes)));
         }
         for (metric, value) in &COUNTERS {
             add_samples(out, metric, &rows, |(counts, _)| Some(value(counts)));

@@ -7,6 +7,11 @@
 //! Each core has a `LocalExecutor`, and the runtime's event loop is one of its tasks. Every file
 //! operation and timeout is another. The process has no ring besides glommio's.
 //!
+//! The core itself issues every disk operation, whereas `uring` passes reads and large writes to a
+//! kernel worker, so a full device queue can stall a core. Each disk write and read is copied once
+//! more, and so is a response of several pieces. A core has 10 MiB of buffers for the disk, which
+//! are locked if `ulimit -l` allows three times that.
+//!
 //! Start reading at `executor`, then `stream` and `files`.
 
 #![cfg(feature = "driver")]

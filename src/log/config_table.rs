@@ -211,21 +211,24 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .bounds(SomeOf(&["compact", "delete"]))
         .broker_name("log.cleanup.policy")
         .doc(
-            "What happens to old records: delete by age and size, compact by key, or both. \
-             Records without a key are refused on a compacted topic.",
+            "What happens to old records: delete removes them by age and size, and compact by key. \
+             A compacted topic refuses new records without a key, and removes existing ones.",
         ),
     key("compression.gzip.level", Int, "-1")
         .bounds(Level(1, 9))
         .broker_name("compression.gzip.level")
         .doc(
-            "The level at which the broker compresses with gzip (compression.type); -1: the usual \
-             one, 6.",
+            "The level at which the broker converts batches to gzip; -1 selects the usual level, \
+             6.",
         ),
     key("compression.lz4.level", Int, "9")
         .bounds(Between(1, 17))
         .broker_name("compression.lz4.level")
         .without_effect()
-        .doc("The level at which Kafka compresses with lz4. Here there is only one, the fastest."),
+        .doc(
+            "The level at which Kafka compresses with lz4. Thalweg has only the fastest level, so \
+             its converted batches are larger.",
+        ),
     key("compression.type", String, "producer")
         .bounds(OneOf(&[
             "uncompressed",
@@ -237,23 +240,31 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         ]))
         .broker_name("compression.type")
         .doc(
-            "The codec in which batches are stored: the broker converts those that come in \
-             another one. 'producer': as they came.",
+            "The codec in which batches are stored. With producer, they are stored as they arrive. \
+             Otherwise those in another codec are converted, on one extra thread per core. They \
+             must fit max.message.bytes before and after that, and 64 MiB when decompressed, or \
+             less on a broker with little memory.",
         ),
     key("compression.validation.enable", Boolean, "false")
         .broker_name("compression.validation.enable")
         .doc(
-            "Decompress every batch and check its records before it is acknowledged, as Apache \
-             Kafka does. Records that are not compressed are always checked.",
+            "Decompress every batch and check its records before it is acknowledged, as Kafka \
+             does. Otherwise that happens only in compacted topics, on conversion, and with \
+             message.timestamp.before.max.ms. Retention and lookups by time trust the maximum \
+             timestamp of an unchecked batch if it is at most a minute old, so a client that sets \
+             it wrongly can make records expire or be skipped up to a minute early.",
         ),
     key("compression.zstd.level", Int, "3")
         .bounds(Between(-131_072, 22))
         .broker_name("compression.zstd.level")
-        .doc("The level at which the broker compresses with zstd (compression.type)."),
+        .doc(
+            "The level at which the broker converts batches to zstd. Above 19, the window stays at \
+             8 MiB.",
+        ),
     key("delete.retention.ms", Long, "86400000")
         .at_least(0)
         .broker_name("log.cleaner.delete.retention.ms")
-        .doc("How long a compacted topic keeps tombstones."),
+        .doc("How long a compacted topic keeps a tombstone after its first compaction."),
     key("errors.deadletterqueue.group.enable", Boolean, "false")
         .doc("Share groups may write their dead letters to this topic."),
     key("file.delete.delay.ms", Long, "60000")
@@ -268,16 +279,18 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .at_least(1)
         .broker_name("log.flush.interval.messages")
         .doc(
-            "1: acknowledged when flushed. More: acknowledged when written, which survives the \
-             process but not the power, and every n-th record of a partition when flushed. Apache \
-             Kafka's default is 9223372036854775807.",
+            "With 1, records are acknowledged after the flush. With a higher n, only every n-th \
+             record of a partition waits for a flush, and the others are acknowledged once \
+             written, which survives a crash of the process but not a power cut. Kafka's default \
+             is 9223372036854775807.",
         ),
     key("flush.ms", Long, LONG_MAX)
         .at_least(0)
         .broker_name("log.flush.interval.ms")
         .doc(
-            "If set: acknowledged when written, which survives the process but not the power, and \
-             flushed after this time, but within one second.",
+            "If this is set, records are acknowledged once written, which survives a crash of the \
+             process but not a power cut. They are flushed after this time, or after one second if \
+             that is less.",
         ),
     key("follower.replication.throttled.replicas", List, "")
         .bounds(Replicas)
@@ -309,7 +322,10 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key("max.compaction.lag.ms", Long, LONG_MAX)
         .at_least(1)
         .broker_name("log.cleaner.max.compaction.lag.ms")
-        .doc("The longest that a record remains ineligible for compaction."),
+        .doc(
+            "The longest time that a record remains ineligible for compaction. Unlike in Kafka, \
+             this also holds for idle partitions.",
+        ),
     key("max.decompressed.message.bytes", Int, "2147483639")
         .bounds(Between(1, RECORD_BYTES_MAX))
         .broker_name("max.decompressed.message.bytes")
@@ -320,7 +336,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key("max.message.bytes", Int, "1048588")
         .at_least(0)
         .broker_name("message.max.bytes")
-        .doc("The largest record batch, in bytes."),
+        .doc("The largest record batch, in bytes; capped at 64 MiB."),
     key("message.timestamp.after.max.ms", Long, "3600000")
         .at_least(0)
         .broker_name("log.message.timestamp.after.max.ms")
@@ -348,14 +364,17 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .at_least(1)
         .broker_name("min.insync.replicas")
         .doc(
-            "The replicas that must have a record before it is committed; never more than there \
-             are. Fixed when a topic is created.",
+            "The replicas that must have a record before it is committed; capped at the \
+             replication factor. The default is 1 on one or two nodes, and 2 on more.",
         ),
     key(MIRROR_STATE, String, "none")
         .bounds(OneOf(&["none", "mirroring", "read-only"]))
         .doc(
             "Who may append: producers (none), only 'thalweg mirror' (mirroring), or no client \
-             (read-only). Only an incremental SET changes it, which needs ClusterAction.",
+             (read-only). In the last two states producers get NOT_ENOUGH_REPLICAS, while \
+             retention, compaction and DeleteRecords go on. Only an incremental SET changes it, \
+             which needs ClusterAction; a request that replaces all configs keeps it. Internal \
+             topics lack it, and DescribeConfigs omits none unless the request names the key.",
         ),
     key("preallocate", Boolean, "false")
         .broker_name("log.preallocate")
@@ -382,17 +401,26 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key("retention.bytes", Long, "-1")
         .bounds(Between(i64::MIN, i64::MAX))
         .broker_name("log.retention.bytes")
-        .doc("The bytes that a partition keeps; -1: no limit."),
+        .doc(
+            "The bytes that a partition keeps; -1 means no limit. Its records are deleted one \
+             journal segment at a time. After a truncation or defragmentation, deletion may wait \
+             for a further check while the size is recounted.",
+        ),
     key("retention.ms", Long, "604800000")
         .at_least(-1)
         .broker_name("log.retention.ms")
-        .doc("How long records are kept, in milliseconds; -1: for ever."),
+        .doc(
+            "How long records are kept; -1 means for ever. They are deleted one journal segment at \
+             a time, and batch by batch in the active segment. Whatever its timestamp, a record is \
+             kept after its arrival for this time or log.retention.check.interval.ms, whichever is \
+             less.",
+        ),
     key("segment.bytes", Int, "1073741824")
         .at_least(1 << 20)
         .broker_name("log.segment.bytes")
         .doc(
-            "Records of a compacted topic count as dirty once a partition has this many bytes of \
-             them, or after segment.ms.",
+            "Records of a compacted topic become eligible for compaction once a partition has this \
+             many bytes of them, or as segment.ms says.",
         ),
     key("segment.index.bytes", Int, "10485760")
         .at_least(4)
@@ -407,7 +435,10 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key("segment.ms", Long, "604800000")
         .at_least(1)
         .broker_name("log.roll.ms")
-        .doc("The longest that records of a compacted topic wait before they count as dirty."),
+        .doc(
+            "Records of a compacted topic become eligible for compaction after this time, after \
+             segment.bytes, or when the journal segment is full.",
+        ),
     key("unclean.leader.election.enable", Boolean, "false")
         .broker_name("unclean.leader.election.enable")
         .without_effect()

@@ -4,24 +4,27 @@ use std::collections::BTreeMap;
 
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
-use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
+use thalweg_base::{LabelledMetric, Metric, NodeId, Reading, Span, Ticks};
 
 static LEADER_CHANGES: Metric = Metric::counter(
     "thalweg_leader_changes_total",
     "Times that this shard became the leader of a replica set.",
 );
-static UNACKED_BYTES: Metric = Metric::gauge(
+static UNACKED_BYTES: LabelledMetric = Metric::gauge(
     "thalweg_follower_owed_bytes",
     "Bytes sent to the follower that it has not yet acknowledged as flushed.",
-);
-static UNACKED_SECONDS: Metric = Metric::gauge(
+)
+.by(&["node"]);
+static UNACKED_SECONDS: LabelledMetric = Metric::gauge(
     "thalweg_follower_owed_seconds",
     "Age of the oldest data that the follower has not acknowledged.",
-);
-static BEHIND: Metric = Metric::gauge(
+)
+.by(&["node"]);
+static BEHIND: LabelledMetric = Metric::gauge(
     "thalweg_follower_behind_partitions",
     "Partitions on which the follower is catching up.",
-);
+)
+.by(&["node"]);
 
 /// A follower's lag over all replica sets that this shard leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,16 +63,11 @@ impl Replicator {
             sum.waited = sum.waited.max(lag.waited);
             sum.behind += lag.behind;
         }
-        let mut add = |node: NodeId, reading: Reading| {
-            out.push(reading.of("node", node.broker_id().to_string()));
-        };
         for (node, lag) in followers {
-            add(
-                node,
-                Reading::whole(&UNACKED_BYTES, lag.unacknowledged_bytes as u64),
-            );
-            add(node, Reading::seconds(&UNACKED_SECONDS, lag.waited));
-            add(node, Reading::whole(&BEHIND, lag.behind as u64));
+            let node = node.broker_id().to_string();
+            out.push(UNACKED_BYTES.whole(&node, lag.unacknowledged_bytes as u64));
+            out.push(UNACKED_SECONDS.seconds(&node, lag.waited));
+            out.push(BEHIND.whole(node, lag.behind as u64));
         }
     }
 }

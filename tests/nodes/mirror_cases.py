@@ -353,7 +353,7 @@ def metrics(case: Case) -> None:
         eventually("a lag of 0 is no longer shown", lambda: page() and lags() in ([7], []))
         case.node.processes[1].send_signal(signal.SIGCONT)
         eventually("the lag is 0 again", lambda: lags() == [0])
-    reference = Path("src/docs/reference.md").read_text(encoding="utf-8")
+    reference = Path("src/docs/metrics.md").read_text(encoding="utf-8")
     assert served == set(re.findall(r"`(thalweg_mirror_\w+)", reference)), served
 
 

@@ -16,7 +16,7 @@ const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 23] = [
+const PAGES: [&str; 25] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/upgrading.md",
@@ -32,6 +32,8 @@ const PAGES: [&str; 23] = [
     "src/docs/http-api.md",
     "src/docs/reference.md",
     "src/docs/configuration.md",
+    "src/docs/config-keys.md",
+    "src/docs/metrics.md",
     "src/docs/internals.md",
     "src/docs/replication.md",
     "src/docs/contributing.md",

@@ -17,14 +17,23 @@ const PROMPT: &str = "$ thalweg ";
 const TOPIC_CREATE: &str = "topic create orders --partitions 6";
 const CLUSTER_STATUS: &str = "cluster status";
 const GROUP_LIST: &str = "group list";
+const CONFIG_SET: &str = "config set log.retention.ms=1d --all-brokers";
+const CONFIG_DESCRIBE: &str = "config describe --all-brokers";
+const CONFIG_REFUSED: &str = "config set num.partitions=6 --all-brokers";
+const TOPIC_CONFIGS: &str =
+    "topic create events --config retention.ms=1h --config cleanup.policy=compact,delete";
 const DECLARE_RESTORE: &str = "cluster recover --restored --data-dir n1 --execute";
 /// This command needs a secured cluster, so `security` runs it.
 pub const ACL_EXPLAIN: &str = "acl explain --user alice --producer --topic orders";
 
-const COMPARED: [&str; 5] = [
+const COMPARED: [&str; 9] = [
     TOPIC_CREATE,
     CLUSTER_STATUS,
     GROUP_LIST,
+    CONFIG_SET,
+    CONFIG_DESCRIBE,
+    CONFIG_REFUSED,
+    TOPIC_CONFIGS,
     DECLARE_RESTORE,
     ACL_EXPLAIN,
 ];
@@ -85,6 +94,12 @@ fn the_output_in_the_manual_is_what_the_program_prints() {
     nodes.produce(0, 3);
     run("group reset-offsets billing --topic orders --to-earliest --execute");
     await_documented(&nodes, GROUP_LIST);
+
+    assert_documented(CONFIG_SET, &run(CONFIG_SET));
+    await_documented(&nodes, CONFIG_DESCRIBE);
+    let refusal = nodes.try_run(CONFIG_REFUSED, "").expect_err("a static key");
+    assert_documented(CONFIG_REFUSED, &refusal);
+    assert_documented(TOPIC_CONFIGS, &run(TOPIC_CONFIGS));
 
     nodes.stop(0);
     let data_dir = nodes.data(0);

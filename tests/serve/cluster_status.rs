@@ -12,7 +12,7 @@ use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
 use crate::support::http::get;
-use crate::support::metric_names::assert_documented;
+use crate::support::metric_names::{OF_EVERY_NODE, assert_documented};
 use crate::support::wait_for;
 
 fn check_metrics(nodes: &Nodes) {
@@ -22,7 +22,7 @@ fn check_metrics(nodes: &Nodes) {
         // Per-API counters appear only after the first request.
         page.contains("api=\"Metadata\"").then_some(page)
     });
-    assert_documented(&page, &["Metrics and health", "Cluster metrics"]);
+    assert_documented(&page, &[&OF_EVERY_NODE[..], &["Cluster metrics"]].concat());
 }
 
 /// Checks that `doctor` compares the clocks of all nodes when given one broker's address.

@@ -1,39 +1,43 @@
-//! Compares the metrics that a broker serves with the tables in the reference.
+//! Compares the metrics that a broker serves with the tables of the generated reference.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-/// Asserts that `page` has exactly the metrics of these sections, each with its documented labels.
+/// The sections of the metrics that every broker serves.
+pub const OF_EVERY_NODE: [&str; 3] = ["Shard metrics", "Topics and groups", "Request stages"];
+
+/// Asserts that `page` has exactly the metrics of these sections, each with its documented type,
+/// labels and description.
 pub fn assert_documented(page: &str, headings: &[&str]) {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/metrics.md");
     let reference = std::fs::read_to_string(path).expect("a page");
-    let documented = headings.iter().flat_map(|it| documented(&reference, it));
-    let documented: BTreeMap<&str, &str> = documented.collect();
+    let rows = Vec::from_iter(headings.iter().flat_map(|it| rows(&reference, it)));
+    let documented: BTreeSet<&str> = rows.iter().map(|[name, ..]| name.as_str()).collect();
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let served: BTreeSet<&str> = types.filter_map(|line| line.split(' ').next()).collect();
 
-    assert_eq!(documented.keys().copied().collect::<BTreeSet<_>>(), served);
-    for (name, labels) in documented {
+    assert_eq!(documented, served);
+    for [name, kind, labels, help] in &rows {
+        let header = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        assert!(page.contains(&header), "{header}");
         // A broker without topics or groups has no samples for them.
         if let Some(served) = labels_of(page, name) {
-            assert_eq!(served, labels, "{name}");
+            assert_eq!(&served, labels, "{name}");
         }
     }
 }
 
-/// Returns the names and labels of the metrics in one section.
-fn documented<'a>(reference: &'a str, heading: &str) -> Vec<(&'a str, &'a str)> {
-    let (_, section) = reference
+/// Returns the name, type, labels and description of the metrics in one section, as plain text.
+fn rows(reference: &str, heading: &str) -> Vec<[String; 4]> {
+    let (_, rest) = reference
         .split_once(&format!("\n## {heading}\n"))
         .expect("a section");
-    let (section, _) = section.split_once("\n## ").expect("its end");
-    let code = section.split('`').skip(1).step_by(2);
-    let names = code.filter(|word| word.starts_with("thalweg_"));
-    let split = |word: &'a str| {
-        word.trim_end_matches('}')
-            .split_once('{')
-            .unwrap_or((word, ""))
+    let section = rest.lines().take_while(|line| !line.starts_with("## "));
+    let rows = section.filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |"));
+    let cells = |row: &str| {
+        let cells = Vec::from_iter(row.split(" | ").map(|it| it.replace(['`', '\\'], "")));
+        cells.try_into().expect("four columns")
     };
-    names.map(split).collect()
+    rows.map(cells).collect()
 }
 
 /// Returns the labels other than the shard of a metric's first sample, separated by commas.
@@ -46,5 +50,5 @@ fn labels_of(page: &str, name: &str) -> Option<String> {
     })?;
     let labels = sample.split(',').filter_map(|it| it.split_once("=\""));
     let labels: Vec<&str> = labels.map(|it| it.0).filter(|it| *it != "shard").collect();
-    Some(labels.join(","))
+    Some(labels.join(", "))
 }

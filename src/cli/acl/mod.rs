@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
 use super::table::Table;
-use super::{Failure, print_line};
+use super::{Failure, help_texts, print_line};
 use selection::{Pattern, parse_principal};
 use thalweg_access::acl::{Acl, AclFilter, PatternFilter};
 use thalweg_client::{Admin, Connector};
@@ -63,7 +63,7 @@ pub enum AclCommand {
     ///
     /// Exits with 1 if a requested operation is denied. Without operations, shows all of them.
     #[command(
-        after_help = "Example:\n  thalweg acl explain --user alice --producer --topic orders"
+        after_help = help_texts::ACL_EXPLAIN
     )]
     Explain(Explain),
 }

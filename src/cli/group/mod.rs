@@ -8,9 +8,9 @@ mod reset;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::Failure;
 use super::arguments::{Broker, Output};
 use super::table::{Table, cell};
+use super::{Failure, help_texts};
 use thalweg_client::Connector;
 use thalweg_wire::messages::list_groups_response::ListedGroup;
 
@@ -19,7 +19,7 @@ pub use reset::Reset;
 #[derive(Debug, Subcommand)]
 pub enum Group {
     /// List groups, with their lag in records.
-    #[command(after_help = "Example:\n  thalweg group list --output json")]
+    #[command(after_help = help_texts::GROUP_LIST)]
     List {
         #[command(flatten)]
         broker: Broker,

@@ -13,26 +13,30 @@ use super::metrics::{PROMETHEUS, limits};
 use super::response::{self, Response, TEXT};
 use super::{Endpoint, guards};
 use crate::lock;
-use crate::text::{add_header, add_samples, label};
-use thalweg_base::Metric;
+use crate::text::{add_header, add_samples};
+use thalweg_base::{LabelledMetric, Metric};
 use thalweg_mirror::{Snapshot, TopicProgress, TopicState};
 
-static LAG: Metric = Metric::gauge(
+static LAG: LabelledMetric = Metric::gauge(
     "thalweg_mirror_lag_offsets",
     "The offsets of a topic that are not copied yet. Absent while that is not known.",
-);
-static LAG_KNOWN: Metric = Metric::gauge(
+)
+.by(&["topic"]);
+static LAG_KNOWN: LabelledMetric = Metric::gauge(
     "thalweg_mirror_lag_known",
     "1 if the lag of all partitions of a topic is known.",
-);
-static STOPPED: Metric = Metric::gauge(
+)
+.by(&["topic"]);
+static STOPPED: LabelledMetric = Metric::gauge(
     "thalweg_mirror_stopped",
     "1 if the copy of a topic cannot continue.",
-);
-static UNVERIFIED: Metric = Metric::gauge(
+)
+.by(&["topic"]);
+static UNVERIFIED: LabelledMetric = Metric::gauge(
     "thalweg_mirror_unverified_partitions",
     "The partitions of a topic that may have missed a tombstone, and are not verified yet.",
-);
+)
+.by(&["topic"]);
 static BYTES: Metric = Metric::counter(
     "thalweg_mirror_copied_bytes_total",
     "The bytes of the copied batches.",
@@ -43,7 +47,7 @@ static OFFSETS: Metric = Metric::counter(
 );
 static ERRORS: Metric = Metric::counter(
     "thalweg_mirror_errors_total",
-    "The errors that were logged.",
+    "The errors that were logged, such as a write to the source of a promoted topic.",
 );
 static TIME_LEFT: Metric = Metric::gauge(
     "thalweg_mirror_time_left_seconds",
@@ -95,12 +99,7 @@ impl Handler for MirrorMetrics {
 
 fn render(snapshot: &Snapshot) -> String {
     let mut out = String::new();
-    let rows = Vec::from_iter(
-        snapshot
-            .topics
-            .iter()
-            .map(|it| (label("topic", &it.name), it)),
-    );
+    let rows = Vec::from_iter(snapshot.topics.iter().map(|it| ([Some(&*it.name)], it)));
     let mut by_topic = |metric, value: fn(&TopicProgress) -> Option<i64>| {
         add_samples(&mut out, metric, &rows, |it| value(it));
     };

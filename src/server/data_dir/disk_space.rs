@@ -3,23 +3,26 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use thalweg_base::{ByteCount, Metric, Reading};
+use thalweg_base::{ByteCount, LabelledMetric, Metric, Reading};
 use thalweg_runtime::probe;
 use thalweg_runtime::real::ShardHome;
 use thalweg_shard::ShardConfig;
 
-static FREE: Metric = Metric::gauge(
+static FREE: LabelledMetric = Metric::gauge(
     "thalweg_disk_free_bytes",
     "Bytes that the broker can still use on the file system of a data directory.",
-);
-static SIZE: Metric = Metric::gauge(
+)
+.by(&["path"]);
+static SIZE: LabelledMetric = Metric::gauge(
     "thalweg_disk_size_bytes",
     "Capacity of the file system of a data directory.",
-);
-static RESERVE: Metric = Metric::gauge(
+)
+.by(&["path"]);
+static RESERVE: LabelledMetric = Metric::gauge(
     "thalweg_disk_reserve_bytes",
     "Free bytes below which the shards of a data directory get no new file for records.",
-);
+)
+.by(&["path"]);
 
 /// The data directories that hold this node's shards, and the free space that each needs.
 pub struct DataDisks(BTreeMap<PathBuf, ByteCount>);
@@ -47,7 +50,7 @@ impl DataDisks {
                 (&SIZE, space.total),
                 (&RESERVE, *reserve),
             ] {
-                readings.push(Reading::whole(metric, bytes.0).of("path", path.to_string_lossy()));
+                readings.push(metric.whole(path.to_string_lossy(), bytes.0));
             }
         }
         readings

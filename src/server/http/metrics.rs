@@ -5,19 +5,20 @@ use std::net::TcpListener;
 
 use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
-use thalweg_base::{Metric, NodeId, Reading};
+use thalweg_base::{LabelledMetric, Metric, NodeId, Reading};
 use thalweg_runtime::real::listen_dual_stack;
 
 use crate::settings::Settings;
 
-static NODE_INFO: Metric = Metric::gauge(
+static NODE_INFO: LabelledMetric = Metric::gauge(
     "thalweg_node_info",
     "Always 1. The label is the broker id by which the metrics of other nodes name this one.",
-);
+)
+.by(&["node"]);
 
 /// Returns the sample with which a query joins the labels `node` and `instance`.
 pub(crate) fn node_info(node: NodeId) -> Reading {
-    Reading::whole(&NODE_INFO, 1).of("node", node.broker_id().to_string())
+    NODE_INFO.whole(node.broker_id().to_string(), 1)
 }
 
 /// Binds the `--metrics` address. Returns `None` if metrics are disabled.

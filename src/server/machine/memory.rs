@@ -26,16 +26,17 @@ use thalweg_base::limits::{
     BATCH_BYTES_MAX, CACHE_FLOOR_BYTES, COLD_FLOOR_BYTES, GROUP_MEMORY_BYTES, REQUEST_MEMORY_BYTES,
     REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_PART,
 };
-use thalweg_base::{ByteCount, Metric, Reading};
+use thalweg_base::{ByteCount, LabelledMetric, Metric, Reading};
 use thalweg_runtime::IDLE_BYTES_MAX;
 use thalweg_shard::{MemoryLimits, ShardConfig};
 
 use crate::config_file;
 
-static BUDGET: Metric = Metric::gauge(
+static BUDGET: LabelledMetric = Metric::gauge(
     "thalweg_memory_budget_bytes",
-    "The parts into which the memory of the machine or cgroup is divided.",
-);
+    "The parts into which the memory of the machine or cgroup is divided, over all shards.",
+)
+.by(&["part"]);
 
 /// The least memory of the part `other`: for the program, and for what exceeds an estimate.
 const PROGRAM_BYTES: ByteCount = ByteCount::mib(32);
@@ -270,7 +271,7 @@ impl MemoryBudget {
     }
 
     pub fn readings(&self) -> Vec<Reading> {
-        let reading = |(part, bytes): (&str, u64)| Reading::whole(&BUDGET, bytes).of("part", part);
+        let reading = |(part, bytes): (&str, u64)| BUDGET.whole(part, bytes);
         self.parts().into_iter().map(reading).collect()
     }
 

@@ -52,7 +52,7 @@ impl Secrets {
 
     /// Returns what a node with this secret file proves and accepts at its configured stage.
     pub fn at_stage(self, broker: &BrokerConfig) -> Result<Self, String> {
-        let (proven, accepted) = match broker.security.get(STAGE) {
+        let (proven, accepted) = match broker.security.get_or_default(STAGE) {
             None | Some("require") => return Ok(self),
             Some(_) if self.own.is_empty() || self.other.is_some() => {
                 return Err(format!("{STAGE} needs a peer.secret.file with one secret"));

@@ -26,8 +26,8 @@ pub fn config(
     }
     let config = AuthorizerConfig {
         super_users: super_users(value(broker, SUPER_USERS).unwrap_or_default())?,
-        allows_if_no_acl: value(broker, ALLOW_EVERYONE) == Some("true"),
-        is_log_only: value(broker, LOG_ONLY) == Some("true"),
+        allows_if_no_acl: broker.security.is_on(ALLOW_EVERYONE),
+        is_log_only: broker.security.is_on(LOG_ONLY),
     };
     if config.super_users.is_empty() && !config.allows_if_no_acl && !config.is_log_only {
         notes.push(format!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use thalweg_admin::{BrokerConfig, ListenAt};
 use thalweg_base::failure::Failure;
-use thalweg_base::{Metric, Reading, WallMs};
+use thalweg_base::{LabelledMetric, Metric, Reading, WallMs};
 use thalweg_runtime::TlsProvider;
 use thalweg_tls::rustls::{self, ServerConnection};
 use thalweg_tls::{CertificateInfo, ClientAuth, ServerTls, TlsSettings, wall_time};
@@ -29,14 +29,16 @@ const POLLS_PER_RETRY: u64 = 120;
 /// The problems of the certificate in force are logged again once a day.
 const POLLS_PER_WARNING: u64 = 2 * 86_400;
 
-static REMAINING: Metric = Metric::gauge(
+static REMAINING: LabelledMetric = Metric::gauge(
     "thalweg_certificate_remaining_seconds",
     "Time until the listener's certificate expires; 0 after that.",
-);
-static REFUSED: Metric = Metric::gauge(
+)
+.by(&["listener"]);
+static REFUSED: LabelledMetric = Metric::gauge(
     "thalweg_certificate_reload_failed",
     "1 while the listener's files are invalid, and older ones stay in force.",
-);
+)
+.by(&["listener"]);
 
 /// The state of one listener's certificate, for `thalweg doctor`.
 #[derive(Debug)]
@@ -162,7 +164,7 @@ impl Certificates {
         let remaining = u64::try_from(remaining_ms / 1_000).unwrap_or(0);
         let is_refused = self.is_refused.load(Ordering::Relaxed);
         [(&REMAINING, remaining), (&REFUSED, is_refused.into())]
-            .map(|(metric, value)| Reading::whole(metric, value).of("listener", &self.listener))
+            .map(|(metric, value)| metric.whole(&self.listener, value))
     }
 
     /// Loads the files. If they are refused, a readable trust store still takes effect, so that a

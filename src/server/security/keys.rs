@@ -5,6 +5,7 @@ use thalweg_access::sasl::Mechanism;
 use thalweg_admin::listener_key::is_for_controllers;
 use thalweg_admin::listeners::static_protocols;
 use thalweg_admin::security_keys::scoped_name;
+use thalweg_admin::security_table::SecurityDefinition;
 use thalweg_admin::{BrokerConfig, InForce, SecurityProtocol};
 
 pub const JAAS_CONFIG: &str = "sasl.jaas.config";
@@ -61,8 +62,19 @@ impl<'a> Keys<'a> {
         found.filter(|value| !value.is_empty())
     }
 
-    pub fn number(self, key: &str) -> Option<u64> {
-        self.get(key)?.parse().ok()
+    /// Returns the effective value of a key whose definition has a default.
+    pub fn get_or_default(self, key: &str) -> &'a str {
+        let default = || SecurityDefinition::find(key)?.default;
+        self.get(key)
+            .or_else(default)
+            .expect("the key has a default")
+    }
+
+    /// Like `get_or_default`, for a number.
+    pub fn number(self, key: &str) -> u64 {
+        // Validation also accepts "-0".
+        let number: i64 = self.get_or_default(key).parse().expect("it was validated");
+        number.unsigned_abs()
     }
 
     /// Returns the items of a comma-separated value.

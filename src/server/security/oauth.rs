@@ -19,9 +19,6 @@ const VALIDATORS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
 ];
 
-/// Kafka's defaults.
-const REFRESH_MS: u64 = 3_600_000;
-const SKEW_SECONDS: u64 = 30;
 /// The minimum time between two fetches that unknown key ids cause, and the delay of a retry.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_MS_MIN: u64 = 100;
@@ -40,7 +37,7 @@ pub fn config(keys: Keys<'_>, module: Option<&LoginModule>) -> Result<OAuthConfi
         (audiences.is_empty(), AUDIENCE, "audience"),
     ] {
         let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
-        if is_missing && keys.get(&waiver) != Some("true") {
+        if is_missing && keys.get_or_default(&waiver) != "true" {
             return Err(format!(
                 "OAUTHBEARER needs {key}; to accept tokens of any {claim}, set {waiver}=true"
             ));
@@ -48,18 +45,18 @@ pub fn config(keys: Keys<'_>, module: Option<&LoginModule>) -> Result<OAuthConfi
     }
     let refresh_ms = keys.number("sasl.oauthbearer.jwks.endpoint.refresh.ms");
     let intervals = Intervals {
-        refresh: Duration::from_millis(refresh_ms.unwrap_or(REFRESH_MS).max(REFRESH_MS_MIN)),
+        refresh: Duration::from_millis(refresh_ms.max(REFRESH_MS_MIN)),
         refetch: REFETCH_INTERVAL,
     };
     let verifier = source(url, module).and_then(|source| SigningKeys::start(source, intervals));
     let skew = keys.number("sasl.oauthbearer.clock.skew.seconds");
-    let subject_claim = keys.get("sasl.oauthbearer.sub.claim.name");
+    let subject_claim = keys.get_or_default("sasl.oauthbearer.sub.claim.name");
     Ok(OAuthConfig {
         verifier: Arc::new(verifier.map_err(|why| format!("{URL}: {why}"))?),
         issuer,
         audiences,
-        subject_claim: subject_claim.unwrap_or("sub").to_owned(),
-        skew_seconds: u32::try_from(skew.unwrap_or(SKEW_SECONDS)).unwrap_or(u32::MAX),
+        subject_claim: subject_claim.to_owned(),
+        skew_seconds: u32::try_from(skew).unwrap_or(u32::MAX),
     })
 }
 

@@ -9,8 +9,6 @@ use thalweg_shard::PeerTls;
 use thalweg_tls::rustls::pki_types::ServerName;
 use thalweg_tls::rustls::{self, ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
-use super::keys::value;
-
 const ENCRYPTION: &str = "peer.encryption.enable";
 
 /// One end of a peer link. Its certificate proves nothing; the peer secret does.
@@ -22,7 +20,7 @@ enum LinkEnd {
 
 /// Returns the profiles of a cluster's node, or `None` if it does not encrypt its links.
 pub fn profiles(broker: &BrokerConfig) -> Result<Option<PeerTls>, Failure> {
-    if broker.given("peer.secret.file").is_none() || value(broker, ENCRYPTION) == Some("false") {
+    if broker.given("peer.secret.file").is_none() || !broker.security.is_on(ENCRYPTION) {
         return Ok(None);
     }
     let (server, client) = thalweg_tls::peer_link()

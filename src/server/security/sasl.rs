@@ -39,7 +39,7 @@ pub fn config(listener: Keys<'_>, notes: &mut Vec<String>) -> Result<SaslConfig,
                 config.oauth = Some(oauth::config(keys, of_class(OAUTH_MODULE).next())?.into());
             }
         }
-        let reauth_ms = keys.number("connections.max.reauth.ms").unwrap_or(0);
+        let reauth_ms = keys.number("connections.max.reauth.ms");
         config.mechanisms.insert(mechanism, reauth_ms);
     }
     Ok(config)

@@ -29,7 +29,8 @@ pub struct Serve {
     /// Kafka.
     #[arg(long)]
     pub strict_config: bool,
-    /// Data directory; created if missing [default: ./thalweg-data].
+    /// Data directory, or one for each disk separated by commas; created if missing [default:
+    /// ./thalweg-data].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
     /// Address to listen on for clients; put IPv6 addresses in brackets [default: localhost:9092].
@@ -64,7 +65,8 @@ pub struct Serve {
     /// File with the shared secret that authenticates the nodes of a cluster to each other.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
-    /// Cores to run on, one thread each [default: the CPUs this process may use].
+    /// Cores to run on, one thread each [default: the CPUs this process may use, but at most one
+    /// for each 128 MiB of memory beyond the first 64].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub cores: Option<u16>,
     /// Number of shards in a new data directory [default: one per core]. An existing directory
@@ -78,7 +80,7 @@ pub struct Serve {
     /// Address to serve metrics and health checks on over HTTP: /metrics, /livez, /readyz.
     #[arg(long, value_name = "HOST:PORT")]
     pub metrics: Option<String>,
-    /// Allow metrics on a non-local address. There is no authentication.
+    /// Allow metrics on a non-local address without --metrics-login.
     #[arg(long)]
     pub metrics_allow_remote: bool,
     /// Fall back to the page cache and fdatasync if the file system does not support direct I/O.
@@ -88,8 +90,8 @@ pub struct Serve {
     /// build with that feature) [default: auto].
     #[arg(long, value_name = "DRIVER")]
     pub driver: Option<String>,
-    /// Development mode: --allow-buffered, small segments, a small cache, and no initial rebalance
-    /// delay.
+    /// Development mode: --allow-buffered, 16 MiB segments, a 64 MiB cache, and no initial
+    /// rebalance delay.
     #[arg(long)]
     pub dev: bool,
     /// Default number of partitions for new topics [default: 1].
@@ -101,7 +103,8 @@ pub struct Serve {
     /// Stop when standard input ends, and remove the data directory: for demos and tests.
     #[arg(long, hide = true)]
     pub until_input_ends: bool,
-    /// Format of the startup summary and the ready message; json prints one line for each.
+    /// Format of the startup summary and the ready message; json prints one line for each. The
+    /// summary appears once the broker listens, and a line with started_in_ms once it is ready.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
     /// Format of the logs on standard error.

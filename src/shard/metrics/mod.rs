@@ -8,6 +8,7 @@
 //! Start reading at `readings`. Lag, traffic and stages are measured only while metrics have a
 //! reader.
 
+mod cluster;
 pub mod lag;
 mod readings;
 pub mod requests;

@@ -1,14 +1,16 @@
 //! Metrics of requests, by API.
 
-use thalweg_base::{Metric, Reading, Span, SpanHistogram};
+use thalweg_base::{LabelledMetric, Metric, Reading, Span, SpanHistogram};
 use thalweg_wire::ApiKey;
 
-static REQUESTS: Metric = Metric::counter("thalweg_requests_total", "Decoded requests, by API.");
-static REQUEST_SECONDS: Metric = Metric::histogram(
+static REQUESTS: LabelledMetric =
+    Metric::counter("thalweg_requests_total", "Decoded requests, by API.").by(&["api"]);
+static REQUEST_SECONDS: LabelledMetric = Metric::histogram(
     "thalweg_request_seconds",
     "Time from the last byte of a request until its response is queued, by API. Produce includes \
      the flush; Fetch, JoinGroup and SyncGroup include the wait that the client asked for.",
-);
+)
+.by(&["api"]);
 
 /// The request count and latency of one API.
 #[derive(Debug, Default)]
@@ -57,8 +59,8 @@ impl RequestMetrics {
                 continue;
             };
             let name = format!("{api:?}");
-            out.push(Reading::whole(&REQUESTS, metrics.count).of("api", name.clone()));
-            out.push(Reading::spread(&REQUEST_SECONDS, metrics.latency).of("api", name));
+            out.push(REQUESTS.whole(&name, metrics.count));
+            out.push(REQUEST_SECONDS.spread(name, metrics.latency));
         }
     }
 }

@@ -1,3 +1,0 @@
-//! Tests that span the modules of this crate.
-
-mod readme;
