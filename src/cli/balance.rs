@@ -11,7 +11,7 @@ use super::arguments::Broker;
 use super::table::Table;
 use thalweg_base::{ByteCount, NodeId};
 use thalweg_client::admin::configs::{Changes, ConfigResource};
-use thalweg_client::{Admin, Client, Connector, RetryPolicy, shown};
+use thalweg_client::{Admin, Client, Connector, Retry, RetryPolicy, shown};
 use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, ENABLE_KEY, Hold, NodeLoad, PlannedMove, Report,
 };
@@ -81,17 +81,10 @@ fn wait(limit: Duration, admin: &Admin) -> Result<Report, Failure> {
         }
         Ok::<Report, Failure>(report)
     };
-    let mut retry = RetryPolicy::new(limit);
-    loop {
-        let result = attempt();
-        let is_final = match &result {
-            Ok(report) => report.is_balanced() || report.hold == Some(Hold::Off),
-            Err(failure) => !failure.is_retriable(),
-        };
-        if is_final || retry.wait(Failure::try_again("")).is_err() {
-            return result;
-        }
-    }
+    Retry::within(limit).run(attempt, |result| match result {
+        Ok(report) => !report.is_balanced() && report.hold != Some(Hold::Off),
+        Err(failure) => failure.is_retriable(),
+    })
 }
 
 /// Has the controller make a plan, or report the one that it is carrying out.

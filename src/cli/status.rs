@@ -9,7 +9,7 @@ use serde_json::json;
 use super::arguments::{Broker, Output};
 use super::{Failure, print_line};
 use thalweg_client::admin::status::Status;
-use thalweg_client::{Connector, RetryPolicy};
+use thalweg_client::{Connector, Retry};
 use thalweg_server::values::duration::parse_duration;
 
 pub use thalweg_client::admin::status::quorum;
@@ -37,18 +37,13 @@ pub fn run(flags: &HealthFlags, broker: &Broker, connector: &Connector) -> Resul
     if !flags.check && flags.wait.is_none() {
         return print(broker, connector, query()).map(|_| 0);
     }
-    let mut retry = RetryPolicy::new(flags.wait.unwrap_or_default());
-    loop {
-        let result = query().map(|it| it.most_critical_view(connector));
-        let failure = match &result {
-            Ok(status) => status.verdict().err(),
-            Err(failure) if failure.is_retriable() => Some(Failure::try_again(&failure.message)),
-            Err(_) => None,
-        };
-        if failure.is_none_or(|failure| retry.wait(failure).is_err()) {
-            return print(broker, connector, result)?.verdict().map(|()| 0);
-        }
-    }
+    let attempt = || query().map(|it| it.most_critical_view(connector));
+    let retry = Retry::within(flags.wait.unwrap_or_default());
+    let result = retry.run(attempt, |result| match result {
+        Ok(status) => status.verdict().is_err(),
+        Err(failure) => failure.is_retriable(),
+    });
+    print(broker, connector, result)?.verdict().map(|()| 0)
 }
 
 /// Prints the status in `result`, and returns `result`.

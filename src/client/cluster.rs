@@ -6,7 +6,8 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
-use crate::{Client, Connector, Failure, Leaders, Retry, RetryPolicy, metadata_request, shown};
+use crate::leaders::{self, Topic};
+use crate::{Client, Connector, Failure, Retry, RetryPolicy, metadata_request, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::MetadataResponse;
 
@@ -72,7 +73,9 @@ pub struct Cluster {
     /// Whether brokers may create the topic.
     create: bool,
     pub topic_id: uuid::Uuid,
-    leaders: Leaders,
+    table: Topic,
+    /// The advertised address of each broker that any Metadata response has listed.
+    brokers: BTreeMap<i32, String>,
     clients: BTreeMap<i32, Client>,
     /// The connection used for the last Metadata request. Reused because a dead bootstrap server
     /// could delay every refresh by seconds.
@@ -112,7 +115,8 @@ impl Cluster {
             topic: topic.to_owned(),
             create,
             topic_id: uuid::Uuid::nil(),
-            leaders: Leaders::default(),
+            table: Topic::default(),
+            brokers: BTreeMap::new(),
             clients: BTreeMap::new(),
             metadata_client: None,
             refreshed_at: Instant::now(),
@@ -134,7 +138,7 @@ impl Cluster {
 
     /// Returns the bootstrap server and all known brokers as a list for `Connector::connect`.
     pub fn servers(&self) -> String {
-        let advertised = self.leaders.brokers.values().map(String::as_str);
+        let advertised = self.brokers.values().map(String::as_str);
         let servers = std::iter::once(self.bootstrap_server.as_str()).chain(advertised);
         servers.collect::<Vec<_>>().join(",")
     }
@@ -179,7 +183,7 @@ impl Cluster {
     }
 
     fn report_created(&self) {
-        let partitions = match self.leaders.partitions.len() {
+        let partitions = match self.table.partition_count() {
             1 => "1 partition".to_owned(),
             count => format!("{count} partitions"),
         };
@@ -208,15 +212,14 @@ impl Cluster {
     }
 
     fn apply_metadata(&mut self, reply: &MetadataResponse) -> Result<(), Failure> {
-        let latest = Leaders::of_topic(reply);
         // Keep unlisted brokers: they may be the only ones running at the next refresh.
-        self.leaders.brokers.extend(latest.brokers);
+        self.brokers.extend(leaders::addresses(reply));
         if let Some(topic) = reply.topics.first() {
             self.connector
                 .check(topic.error_code, None, &shown(&self.topic))?;
             self.topic_id = topic.topic_id;
-            // Replace the whole map: a recreated topic may have fewer partitions.
-            self.leaders.partitions = latest.partitions;
+            // Replace the whole table: a recreated topic may have fewer partitions.
+            self.table = Topic::of(topic);
         }
         Ok(())
     }
@@ -280,7 +283,7 @@ impl Cluster {
     /// misconfigured and retrying will not help.
     fn is_reachable(&mut self) -> bool {
         if !self.reached {
-            let advertised = self.leaders.brokers.values().cloned().collect();
+            let advertised = self.brokers.values().cloned().collect();
             let found =
                 self.connector
                     .connect_first(advertised, Connector::connect_advertised, |_| false);
@@ -314,13 +317,13 @@ impl Cluster {
     }
 
     pub fn partitions(&self) -> Vec<i32> {
-        self.leaders.partitions.keys().copied().collect()
+        (0..self.table.partition_count()).collect()
     }
 
     /// Returns the partitions that have a leader, or all partitions if none has one.
     pub fn led(&self) -> Vec<i32> {
         let mut led = self.partitions();
-        led.retain(|partition| self.leaders.leader(*partition).is_some());
+        led.retain(|partition| self.table.leader(*partition).is_some());
         if led.is_empty() {
             self.partitions()
         } else {
@@ -330,26 +333,26 @@ impl Cluster {
 
     /// Fails if the topic does not have this partition.
     pub fn check_partition(&self, partition: i32) -> Result<(), Failure> {
-        if self.leaders.partitions.contains_key(&partition) {
+        if (0..self.table.partition_count()).contains(&partition) {
             return Ok(());
         }
         Err(Failure::failed(format!(
             "{} has no partition {partition}; it has {}, counted from 0",
             self.topic,
-            self.leaders.partitions.len()
+            self.table.partition_count()
         )))
     }
 
     /// Groups `partitions` by the broker id of their leader.
     pub fn by_leader(&self, partitions: &[i32]) -> BTreeMap<i32, Vec<i32>> {
-        self.leaders.by_leader(partitions)
+        leaders::by_leader(partitions, |it| Some(self.table.leader(it)?.broker))
     }
 
     /// Returns the connection to `broker`, reconnecting if it was closed.
     pub fn client(&mut self, broker: i32) -> Result<&mut Client, Failure> {
         self.clients
             .retain(|id, client| *id != broker || client.is_open());
-        let address = self.leaders.brokers.get(&broker).ok_or_else(|| {
+        let address = self.brokers.get(&broker).ok_or_else(|| {
             let topic = &self.topic;
             let command = format!("'thalweg topic describe {topic}'");
             let place = self.connector.interface.choose(&*command, "its page");

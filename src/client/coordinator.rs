@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use crate::admin::status::Status;
+use crate::leaders::addresses;
 use crate::member::GroupCoordinator;
 use crate::retry::RetryPolicy;
 use crate::{Client, ClientError, Connection, Connector, Failure, address_of, shown, text};
 use thalweg_wire::client::Message as Request;
-use thalweg_wire::messages::{FindCoordinatorRequest, GroupId};
+use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
 use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
 
 /// The last FindCoordinator version with a single key; later versions are batched.
@@ -31,6 +32,21 @@ pub enum Lookup {
     Rejected(i16, Option<StrBytes>),
 }
 
+impl Lookup {
+    pub(crate) fn request(kind: KeyType, key: &str) -> FindCoordinatorRequest {
+        FindCoordinatorRequest::default()
+            .with_key(text(key))
+            .with_key_type(kind as i8)
+    }
+
+    pub(crate) fn of(response: FindCoordinatorResponse) -> Self {
+        match response.error_code {
+            0 => Self::Found(address_of(&response.host, response.port)),
+            code => Self::Rejected(code, response.error_message),
+        }
+    }
+}
+
 impl Connection {
     /// Sends FindCoordinator for `key`, at a `version` up to `FIND_VERSION_MAX`.
     pub fn find_coordinator(
@@ -39,14 +55,7 @@ impl Connection {
         key: &str,
         version: i16,
     ) -> Result<Lookup, ClientError> {
-        let request = FindCoordinatorRequest::default()
-            .with_key(text(key))
-            .with_key_type(kind as i8);
-        let reply = self.call(&request, version)?;
-        Ok(match reply.error_code {
-            0 => Lookup::Found(address_of(&reply.host, reply.port)),
-            code => Lookup::Rejected(code, reply.error_message),
-        })
+        Ok(Lookup::of(self.call(&Lookup::request(kind, key), version)?))
     }
 }
 
@@ -232,8 +241,7 @@ impl Connector {
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<impl Iterator<Item = Result<(Client, R::Response), Failure>>, Failure> {
         let metadata = self.connect(servers)?.brokers()?;
-        Ok(metadata.brokers.into_iter().map(move |broker| {
-            let address = address_of(broker.host.as_str(), broker.port);
+        Ok(addresses(&metadata).into_values().map(move |address| {
             let mut client = self.connect_advertised(&address)?;
             // Retry: a broker that has just started is still loading its coordinator state.
             let reply = self.with_retries(|| {

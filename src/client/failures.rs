@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
+use crate::responses::Entries;
 use crate::{ClientError, Connection, Connector, Failure};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::awaited::Awaited;
@@ -32,6 +33,12 @@ impl Connector {
             0 => Ok(()),
             _ => Err(self.rejection(code, message, what)),
         }
+    }
+
+    /// Like `check`, for each entry of a response.
+    pub(crate) fn check_all(&self, response: &impl Entries, what: &str) -> Result<(), Failure> {
+        let mut outcomes = response.outcomes();
+        outcomes.try_for_each(|it| self.check(it.code, it.message, what))
     }
 
     /// Fails if `code` is a denial by an ACL. For requests whose other errors are tolerated.

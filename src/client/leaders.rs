@@ -2,15 +2,76 @@
 
 use std::collections::BTreeMap;
 
+use uuid::Uuid;
+
 use crate::{address_of, text};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::membership::PartitionOf;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
+use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 /// The leader id in the metadata of a partition that has no leader.
 const NO_LEADER: i32 = -1;
 
-/// A routing table. `P` identifies a partition; within one topic, that is its index.
+/// The routing table of one topic, by which the blocking and the nonblocking client find leaders.
+#[derive(Clone, Debug, Default)]
+pub struct Topic {
+    /// Nil before Kafka 2.8.
+    pub id: Uuid,
+    pub error_code: i16,
+    /// The leader of each partition.
+    pub leaders: Vec<Leader>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leader {
+    /// The broker id, or -1 without a leader.
+    pub broker: i32,
+    pub epoch: i32,
+}
+
+impl Topic {
+    pub(crate) fn of(described: &MetadataResponseTopic) -> Self {
+        let unknown = Leader {
+            broker: NO_LEADER,
+            epoch: -1,
+        };
+        let mut leaders = vec![unknown; described.partitions.len()];
+        for partition in &described.partitions {
+            let index = usize::try_from(partition.partition_index).ok();
+            if let Some(leader) = index.and_then(|it| leaders.get_mut(it)) {
+                leader.broker = partition.leader_id.0;
+                leader.epoch = partition.leader_epoch;
+            }
+        }
+        Self {
+            id: described.topic_id,
+            error_code: described.error_code,
+            leaders,
+        }
+    }
+
+    /// Returns the leader of a partition, if that exists and has one.
+    pub fn leader(&self, index: i32) -> Option<Leader> {
+        let leader = self.leaders.get(usize::try_from(index).ok()?)?;
+        (leader.broker >= 0).then_some(*leader)
+    }
+
+    pub fn partition_count(&self) -> i32 {
+        self.leaders.len() as i32
+    }
+
+    /// Returns whether a missing permission hides the topic, which need not exist.
+    pub fn is_hidden(&self) -> bool {
+        matches!(
+            ErrorCode::from_i16(self.error_code),
+            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed)
+        )
+    }
+}
+
+/// The leaders of partitions that the caller numbers with `P`; within one topic, that is the index.
 #[derive(Debug, Default)]
 pub struct Leaders<P = i32> {
     /// The advertised `HOST:PORT` of each broker, by broker id.
@@ -36,10 +97,7 @@ impl<P: Copy + Ord> Leaders<P> {
         metadata: &MetadataResponse,
         mut identify: impl FnMut(&str, &MetadataResponsePartition) -> Option<P>,
     ) {
-        for broker in &metadata.brokers {
-            let address = address_of(&broker.host, broker.port);
-            self.brokers.insert(broker.node_id.0, address);
-        }
+        self.brokers.extend(addresses(metadata));
         for topic in &metadata.topics {
             let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
             for partition in &topic.partitions {
@@ -65,13 +123,43 @@ impl<P: Copy + Ord> Leaders<P> {
 
     /// Groups `partitions` by the broker id of their leader. Those without one are under -1.
     pub fn by_leader(&self, partitions: &[P]) -> BTreeMap<i32, Vec<P>> {
-        let mut groups: BTreeMap<i32, Vec<P>> = BTreeMap::new();
-        for partition in partitions {
-            let leader = self.leader(*partition).unwrap_or(NO_LEADER);
-            groups.entry(leader).or_default().push(*partition);
-        }
-        groups
+        by_leader(partitions, |it| self.leader(it))
     }
+}
+
+/// Returns the advertised `HOST:PORT` of each broker, by broker id.
+pub(crate) fn addresses(metadata: &MetadataResponse) -> BTreeMap<i32, String> {
+    let brokers = metadata.brokers.iter();
+    BTreeMap::from_iter(brokers.map(|it| (it.node_id.0, address_of(&it.host, it.port))))
+}
+
+/// Groups `partitions` by the broker id that `leader_of` returns. Those without one are under -1.
+pub(crate) fn by_leader<P: Copy>(
+    partitions: &[P],
+    leader_of: impl Fn(P) -> Option<i32>,
+) -> BTreeMap<i32, Vec<P>> {
+    let mut groups: BTreeMap<i32, Vec<P>> = BTreeMap::new();
+    for partition in partitions {
+        let leader = leader_of(*partition).unwrap_or(NO_LEADER);
+        groups.entry(leader).or_default().push(*partition);
+    }
+    groups
+}
+
+/// Groups the partitions that have a leader by its address. Those of a topic stay adjacent.
+pub(crate) fn by_address(metadata: &MetadataResponse) -> BTreeMap<String, Vec<PartitionOf>> {
+    let addresses = addresses(metadata);
+    let mut led: BTreeMap<String, Vec<PartitionOf>> = BTreeMap::new();
+    for topic in &metadata.topics {
+        let Some(name) = &topic.name else { continue };
+        for (index, leader) in (0..).zip(Topic::of(topic).leaders) {
+            if let Some(address) = addresses.get(&leader.broker) {
+                let partitions = led.entry(address.clone()).or_default();
+                partitions.push((name.to_string(), index));
+            }
+        }
+    }
+    led
 }
 
 /// Builds a Metadata request for `topics` that does not create them.

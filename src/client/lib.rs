@@ -13,7 +13,8 @@
 //! `compat` has a process-wide one.
 //!
 //! Start reading at `Connector`, then `Client`, `Cluster`, `Producer`, `Consumer` and `Admin`.
-//! Those block. `nonblocking` sends the same `requests` to many brokers at once.
+//! Those block, and `nonblocking` talks to many brokers at once. Both route by `leaders`, retry by
+//! `retry`, build their messages with `requests`, and read them with `responses`.
 
 mod client;
 mod connector;
@@ -38,6 +39,7 @@ mod cluster;
 mod leaders;
 pub mod offsets;
 pub mod requests;
+pub mod responses;
 
 pub mod consumer;
 pub mod producer;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::requests::{self, by_topic};
+use crate::requests::{self, by_topic, topic_name};
+use crate::responses::{self, commit_error};
 use crate::{NEWEST, text};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
@@ -17,8 +18,7 @@ use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use thalweg_wire::messages::{
-    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitResponse,
-    OffsetFetchRequest, SyncGroupRequest,
+    GroupId, JoinGroupRequest, LeaveGroupRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 
 /// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
@@ -146,10 +146,7 @@ impl GroupMember {
         &mut self,
         coordinator: &mut C,
     ) -> Result<MemberStatus, C::Error> {
-        let request = HeartbeatRequest::default()
-            .with_group_id(coordinator.group_id())
-            .with_generation_id(self.generation)
-            .with_member_id(text(&self.member_id));
+        let request = requests::heartbeat(coordinator.group_id(), self.generation, &self.member_id);
         let reply = coordinator.call(&request, NEWEST, |it| it.error_code)?;
         if self.must_rejoin(reply.error_code) {
             return Ok(MemberStatus::Rebalance);
@@ -182,13 +179,8 @@ impl GroupMember {
         let request = requests::commit(coordinator.group_id(), offsets)
             .with_generation_id_or_member_epoch(self.generation)
             .with_member_id(text(&self.member_id));
-        let first_error = |reply: &OffsetCommitResponse| {
-            let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
-            let mut codes = partitions.map(|it| it.error_code);
-            codes.find(|code| *code != 0).unwrap_or(0)
-        };
-        let reply = coordinator.call(&request, NEWEST, first_error)?;
-        Ok(first_error(&reply))
+        let reply = coordinator.call(&request, NEWEST, commit_error)?;
+        Ok(commit_error(&reply))
     }
 
     /// Leaves the group, if joined, so that the member's partitions are reassigned at once.
@@ -222,26 +214,23 @@ impl GroupMember {
 /// partitions that have no offset.
 pub fn committed<C: GroupCoordinator>(
     coordinator: &mut C,
-    wanted: Option<Vec<PartitionOf>>,
+    mut wanted: Option<Vec<PartitionOf>>,
 ) -> Result<BTreeMap<PartitionOf, i64>, C::Error> {
-    let topic = |name, indexes| {
-        let topic = OffsetFetchRequestTopic::default().with_name(name);
+    wanted.iter_mut().for_each(|it| it.sort_unstable());
+    let topic = |name: String, indexes| {
+        let topic = OffsetFetchRequestTopic::default().with_name(topic_name(&name));
         topic.with_partition_indexes(indexes)
     };
     let request = OffsetFetchRequest::default()
         .with_group_id(coordinator.group_id())
         .with_topics(wanted.map(|wanted| by_topic(wanted, topic)));
     let reply = coordinator.call(&request, OFFSET_FETCH_VERSION, |it| it.error_code)?;
-    coordinator.check_code(reply.error_code, "OffsetFetch", "the group's offsets")?;
-    let mut found = BTreeMap::new();
-    for topic in &reply.topics {
-        for partition in &topic.partitions {
-            coordinator.check_code(partition.error_code, "OffsetFetch", &topic.name.0)?;
-            if partition.committed_offset >= 0 {
-                let at = (topic.name.0.to_string(), partition.partition_index);
-                found.insert(at, partition.committed_offset);
-            }
-        }
+    let found = responses::committed(&reply);
+    if let Err((code, topic)) = found {
+        coordinator.check_code(code, "OffsetFetch", topic.unwrap_or("the group's offsets"))?;
     }
-    Ok(found)
+    let found = found.into_iter().flatten();
+    Ok(found
+        .map(|((topic, index), it)| ((topic.to_string(), index), it.offset))
+        .collect())
 }

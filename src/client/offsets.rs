@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::admin::groups::Offsets;
-use crate::{Admin, Cluster, Failure, LATEST, Round, requests};
+use crate::{Admin, Cluster, Failure, LATEST, Round, requests, responses};
 
 /// Kafka's isolation levels, with their wire values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,17 +62,17 @@ impl OffsetLookup {
             let Some((_, reply)) = round.note(result)? else {
                 continue;
             };
-            for listed in reply.topics.iter().flat_map(|topic| &topic.partitions) {
-                let number = listed.partition_index;
+            for listed in responses::offsets(&reply) {
+                let number = listed.index;
                 let what = format!("{} partition {number}", cluster.topic);
-                if !round.note_code(cluster.connector(), listed.error_code, &what)? {
+                if !round.note_code(cluster.connector(), listed.code, &what)? {
                     continue;
                 }
-                if listed.offset < 0 {
+                if listed.value < 0 {
                     self.wanted.insert(number, LATEST);
                 } else {
                     self.wanted.remove(&number);
-                    self.found.insert(number, listed.offset);
+                    self.found.insert(number, listed.value);
                 }
             }
         }

@@ -11,13 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Client, Cluster, Failure, Round, lock, requests, text};
+use crate::{Client, Cluster, Failure, Round, lock, requests};
 use thalweg_tls::wall_time;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchBuilder, Codec, NewRecord};
-use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::produce_response::PartitionProduceResponse;
-use thalweg_wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
+use thalweg_wire::messages::{InitProducerIdRequest, ProduceRequest};
 use thalweg_wire::partitioner::partition_of;
 
 pub use record::{Header, ProducerRecord};
@@ -336,19 +335,13 @@ impl Producer {
     }
 
     fn request(&self, partitions: &[i32], queues: &Queues<'_>) -> ProduceRequest {
-        let data = partitions.iter().filter_map(|partition| {
+        let topic = (self.cluster.topic.as_str(), self.cluster.topic_id);
+        let batches = partitions.iter().filter_map(|partition| {
             let batch = self.batch(*partition, queues.get(partition)?.batch());
-            let data = PartitionProduceData::default().with_index(*partition);
-            Some(data.with_records(Some(batch)))
+            Some((topic, *partition, batch))
         });
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(text(&self.cluster.topic)))
-            .with_topic_id(self.cluster.topic_id)
-            .with_partition_data(data.collect());
-        ProduceRequest::default()
-            .with_acks(self.config.acks)
-            .with_timeout_ms(self.config.timeout.as_millis() as i32)
-            .with_topic_data(vec![topic])
+        let timeout_ms = self.config.timeout.as_millis() as i32;
+        requests::produce(batches, self.config.acks, timeout_ms)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Builders of the requests that several callers send, each at a version of its choice.
 
-use std::collections::BTreeMap;
-
+use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::admin::configs::TOPIC;
@@ -23,11 +22,13 @@ use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{
     AlterShareGroupOffsetsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    DescribeUserScramCredentialsRequest, FetchRequest, GroupId, InitProducerIdRequest,
-    ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    DescribeUserScramCredentialsRequest, FetchRequest, GroupId, HeartbeatRequest,
+    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ProduceRequest, TopicName,
 };
 use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
 
@@ -50,7 +51,7 @@ pub fn create_topics(
     };
     let topics = names.into_iter().map(|name| {
         CreatableTopic::default()
-            .with_name(TopicName(text(name.as_ref())))
+            .with_name(topic_name(name.as_ref()))
             .with_num_partitions(counts.partitions)
             .with_replication_factor(counts.replication_factor)
             .with_configs(configs.iter().map(config).collect())
@@ -62,7 +63,7 @@ pub fn create_topics(
 
 /// Builds a request for versions up to 5, which identify topics only by name.
 pub fn delete_topics(names: impl IntoIterator<Item = impl AsRef<str>>) -> DeleteTopicsRequest {
-    let names = names.into_iter().map(|it| TopicName(text(it.as_ref())));
+    let names = names.into_iter().map(|it| topic_name(it.as_ref()));
     DeleteTopicsRequest::default()
         .with_topic_names(names.collect())
         .with_timeout_ms(ADMIN_TIMEOUT_MS)
@@ -118,7 +119,7 @@ pub fn alteration<'a>(
 pub fn create_partitions(counts: &[(impl AsRef<str>, i32)]) -> CreatePartitionsRequest {
     let topics = counts.iter().map(|(name, count)| {
         CreatePartitionsTopic::default()
-            .with_name(TopicName(text(name.as_ref())))
+            .with_name(topic_name(name.as_ref()))
             .with_count(*count)
             .with_assignments(None)
     });
@@ -144,15 +145,19 @@ pub fn commit<'a>(
     group: GroupId,
     offsets: impl Iterator<Item = (PartitionOf, i64, &'a str)>,
 ) -> OffsetCommitRequest {
-    let partitions = offsets.map(|((topic, index), offset, metadata)| {
-        let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(index)
-            .with_committed_offset(offset)
-            .with_committed_metadata(Some(text(metadata)));
-        (topic, partition)
-    });
+    let mut offsets = Vec::from_iter(offsets);
+    offsets.sort_by(|left, right| left.0.0.cmp(&right.0.0));
+    let partitions = offsets
+        .into_iter()
+        .map(|((topic, index), offset, metadata)| {
+            let partition = OffsetCommitRequestPartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(offset)
+                .with_committed_metadata(Some(text(metadata)));
+            (topic, partition)
+        });
     let topics = by_topic(partitions, |name, partitions| {
-        let topic = OffsetCommitRequestTopic::default().with_name(name);
+        let topic = OffsetCommitRequestTopic::default().with_name(topic_name(&name));
         topic.with_partitions(partitions)
     });
     OffsetCommitRequest::default()
@@ -173,6 +178,7 @@ pub fn share_offsets(
     }
 }
 
+/// Builds a request that sets start offsets. The partitions of a topic must be adjacent.
 pub fn alter_share_offsets(
     group: GroupId,
     starts: impl IntoIterator<Item = (PartitionOf, i64)>,
@@ -182,7 +188,8 @@ pub fn alter_share_offsets(
         (topic, partition.with_partition_index(index))
     });
     let topics = by_topic(partitions, |name, partitions| {
-        let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(name);
+        let topic =
+            AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(&name));
         topic.with_partitions(partitions)
     });
     AlterShareGroupOffsetsRequest::default()
@@ -190,17 +197,32 @@ pub fn alter_share_offsets(
         .with_topics(topics)
 }
 
-/// Groups `partitions` by topic name, and builds a request's entry for each topic.
-pub(crate) fn by_topic<P, T>(
-    partitions: impl IntoIterator<Item = (String, P)>,
-    build: impl Fn(TopicName, Vec<P>) -> T,
+/// Builds a request's entry for each run of `partitions` that have one topic, in their order.
+pub(crate) fn by_topic<K: PartialEq, P, T>(
+    partitions: impl IntoIterator<Item = (K, P)>,
+    build: impl Fn(K, Vec<P>) -> T,
 ) -> Vec<T> {
-    let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();
+    let mut topics: Vec<(K, Vec<P>)> = Vec::new();
     for (topic, partition) in partitions {
-        topics.entry(topic).or_default().push(partition);
+        match topics.last_mut() {
+            Some(last) if last.0 == topic => last.1.push(partition),
+            _ => topics.push((topic, vec![partition])),
+        }
     }
-    let entry = |(name, partitions): (String, _)| build(TopicName(text(&name)), partitions);
-    topics.into_iter().map(entry).collect()
+    let topics = topics.into_iter();
+    topics.map(|(topic, all)| build(topic, all)).collect()
+}
+
+pub(crate) fn topic_name(name: &str) -> TopicName {
+    TopicName(text(name))
+}
+
+/// Builds the heartbeat of a member of the classic protocol.
+pub fn heartbeat(group: GroupId, generation: i32, member_id: &str) -> HeartbeatRequest {
+    HeartbeatRequest::default()
+        .with_group_id(group)
+        .with_generation_id(generation)
+        .with_member_id(text(member_id))
 }
 
 pub fn delete_group(group: &str) -> DeleteGroupsRequest {
@@ -219,23 +241,19 @@ pub fn init_producer_id() -> InitProducerIdRequest {
 /// Builds a request for the offset of each `(topic, partition, timestamp)`. The partitions of a
 /// topic must be adjacent.
 pub fn list_offsets(
-    wanted: impl IntoIterator<Item = (impl AsRef<str>, i32, i64)>,
+    wanted: impl IntoIterator<Item = (impl AsRef<str> + PartialEq, i32, i64)>,
 ) -> ListOffsetsRequest {
-    let mut request = ListOffsetsRequest::default().with_replica_id(CONSUMER_REPLICA_ID);
-    for (topic, index, timestamp) in wanted {
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(index)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(timestamp);
-        match request.topics.last_mut() {
-            Some(last) if last.name.as_str() == topic.as_ref() => last.partitions.push(partition),
-            _ => {
-                let next = ListOffsetsTopic::default().with_name(TopicName(text(topic.as_ref())));
-                request.topics.push(next.with_partitions(vec![partition]));
-            }
-        }
-    }
-    request
+    let partitions = wanted.into_iter().map(|(topic, index, timestamp)| {
+        let partition = ListOffsetsPartition::default().with_partition_index(index);
+        (topic, partition.with_timestamp(timestamp))
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = ListOffsetsTopic::default().with_name(topic_name(name.as_ref()));
+        topic.with_partitions(partitions)
+    });
+    ListOffsetsRequest::default()
+        .with_replica_id(CONSUMER_REPLICA_ID)
+        .with_topics(topics)
 }
 
 /// Builds a Fetch request that has no session and does not wait, for each `(partition, offset)`.
@@ -248,18 +266,39 @@ pub fn fetch(
     let requested = positions.into_iter().map(|(partition, offset)| {
         FetchPartition::default()
             .with_partition(partition)
-            .with_current_leader_epoch(-1)
             .with_fetch_offset(offset)
             .with_partition_max_bytes(partition_bytes_max)
     });
     let topic = FetchTopic::default()
-        .with_topic(TopicName(text(topic)))
+        .with_topic(topic_name(topic))
         .with_topic_id(topic_id)
         .with_partitions(requested.collect());
     FetchRequest::default()
         .with_replica_id(CONSUMER_REPLICA_ID)
         .with_session_epoch(-1)
         .with_topics(vec![topic])
+}
+
+/// Builds a request with the batches for each `((topic, topic id), partition, batches)`.
+pub(crate) fn produce<'a>(
+    batches: impl Iterator<Item = ((&'a str, Uuid), i32, Bytes)>,
+    acks: i16,
+    timeout_ms: i32,
+) -> ProduceRequest {
+    let partitions = batches.map(|(topic, index, batches)| {
+        let partition = PartitionProduceData::default().with_index(index);
+        (topic, partition.with_records(Some(batches)))
+    });
+    let topics = by_topic(partitions, |(name, id), partitions| {
+        TopicProduceData::default()
+            .with_name(topic_name(name))
+            .with_topic_id(id)
+            .with_partition_data(partitions)
+    });
+    ProduceRequest::default()
+        .with_acks(acks)
+        .with_timeout_ms(timeout_ms)
+        .with_topic_data(topics)
 }
 
 #[cfg(test)]

@@ -25,6 +25,12 @@ impl Retry {
         timeout: Duration::from_secs(30),
     };
 
+    /// Returns the retries of a command that waits for this long.
+    pub fn within(timeout: Duration) -> Self {
+        let backoff = RETRY_BACKOFF;
+        Self { backoff, timeout }
+    }
+
     /// Repeats `attempt` while its outcome `is_retriable`, until the timeout. Returns the last one.
     pub fn run<T>(self, mut attempt: impl FnMut() -> T, is_retriable: impl Fn(&T) -> bool) -> T {
         let started = Instant::now();
@@ -59,13 +65,16 @@ impl Retry {
         self.on_error(on_next, is_retriable)
     }
 
+    /// Returns the pause before the next attempt, or `None` if the timeout has expired. The
+    /// blocking and the nonblocking client differ only in how they wait for it.
+    pub(crate) fn pause_after(self, elapsed: Duration) -> Option<Duration> {
+        (elapsed < self.timeout).then_some(self.backoff)
+    }
+
     /// Sleeps before the next attempt. Returns false at once if the timeout has expired.
     fn back_off(self, started: Instant) -> bool {
-        let has_time = started.elapsed() < self.timeout;
-        if has_time {
-            thread::sleep(self.backoff);
-        }
-        has_time
+        let pause = self.pause_after(started.elapsed());
+        pause.map(thread::sleep).is_some()
     }
 }
 
@@ -84,10 +93,7 @@ impl Default for RetryPolicy {
 
 impl RetryPolicy {
     pub fn new(limit: Duration) -> Self {
-        Self::with(Retry {
-            backoff: RETRY_BACKOFF,
-            timeout: limit,
-        })
+        Self::with(Retry::within(limit))
     }
 
     pub(crate) fn with(retry: Retry) -> Self {

@@ -14,6 +14,7 @@ use super::route::{GlobalPartition, Leader, Numbering, Route, named};
 use super::sender::connection_config;
 use super::{LoadError, Plan};
 use thalweg_client::admin::{TopicCounts, name_of};
+use thalweg_client::responses::{self, Entries, first_error};
 use thalweg_client::{Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests};
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
@@ -293,25 +294,18 @@ impl Admin {
         let wanted = wanted.iter().map(|it| named(plan, *it));
         let request =
             requests::list_offsets(wanted.map(|(topic, index)| (topic, index, timestamp)));
-        let first_error = |reply: &ListOffsetsResponse| {
-            let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
-            let mut codes = partitions.map(|it| it.error_code);
-            codes.find(|code| *code != 0).unwrap_or(0)
-        };
+        let first_error =
+            |reply: &ListOffsetsResponse| first_error(responses::offsets(reply).map(|it| it.code));
         let reply = if plan.is_replicated() {
             self.call(&request, 5)?
         } else {
             self.call_with_retries(&request, 5, first_error)?
         };
         check_code("ListOffsets", first_error(&reply))?;
-        let mut offsets = Vec::new();
-        for topic in &reply.topics {
-            for partition in &topic.partitions {
-                let at = numbering.global_named(&topic.name.0, partition.partition_index);
-                offsets.push((at, partition.offset));
-            }
-        }
-        Ok(offsets)
+        let offsets = responses::offsets(&reply);
+        Ok(Vec::from_iter(offsets.map(|it| {
+            (numbering.global_named(it.topic, it.index), it.value)
+        })))
     }
 
     /// Repeats the request while `code` finds a retriable error in the response, for up to 60 s.
@@ -357,10 +351,8 @@ fn creation_error(response: &CreateTopicsResponse) -> Option<&CreatableTopicResu
 
 /// Returns the error code of the first topic that could not be deleted, or 0.
 fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
-    let mut codes = response.responses.iter().map(|it| it.error_code);
-    codes
-        .find(|it| !matches!(*it, 0 | UNKNOWN_TOPIC))
-        .unwrap_or(0)
+    let codes = response.outcomes().map(|it| it.code);
+    first_error(codes.filter(|it| *it != UNKNOWN_TOPIC))
 }
 
 /// Splits the topic indices into ranges that each fit in one request.

@@ -20,11 +20,9 @@ use crate::reports::Reports;
 use crate::reverse::check_prefix;
 use crate::run::interrupted;
 use crate::state::{self, Change, Key, Promotion, WayBack};
-use crate::tasks::{Context, check_code, some_of};
+use crate::tasks::{Context, some_of};
 use crate::{OnProgress, RunOptions, Snapshot, TopicProgress, TopicState};
 use thalweg_base::failure::Failure;
-use thalweg_client::requests;
-use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
 
 /// The most partitions that are copied at once, each with one fetch in memory.
@@ -59,7 +57,7 @@ pub async fn run_back(
 ) -> Result<(), Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
-    let mut situation = context.retry(async || clusters.read(&[]).await).await?;
+    let mut situation = clusters.retry(async |it| it.read(&[]).await).await?;
     let mut back = Back {
         clusters,
         options,
@@ -262,22 +260,16 @@ impl<'a> Back<'a> {
         if let Some(way) = self.ways.get(&key).filter(|it| it.producer_id >= 0) {
             return Ok(WayBack { offset, ..*way });
         }
-        let request = requests::init_producer_id();
-        let response = self.clusters.source.call(1..=4, request).await?;
-        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+        let Some((producer_id, producer_epoch)) = self.clusters.source.init_producer_id().await?
+        else {
             let message = "the mirror's user needs Write on the source's topics, and before Kafka \
                            2.8 IdempotentWrite; remove any ACL that stops their producers";
             return Err(Failure::failed(message));
-        }
-        check_code(
-            response.error_code,
-            None,
-            "getting a producer id from the source",
-        )?;
+        };
         let way = WayBack {
             offset,
-            producer_id: response.producer_id.0,
-            producer_epoch: response.producer_epoch,
+            producer_id,
+            producer_epoch,
             first_offset: offset,
         };
         self.save([(key, way)].into_iter()).await?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::RunOptions;
 use crate::access::{self, Grant, Grants, Kind};
 use crate::batches::Reader;
-use crate::configs::{Described, NewTopic, create_topics, of_broker, request_bytes_max};
+use crate::configs::{Described, NewTopic, create_topics, request_bytes_max};
 use crate::copies::{Clusters, Situation};
 use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
@@ -18,13 +18,12 @@ use crate::readiness::{Readiness, Severity};
 use crate::routing::{Client, Route, Topology};
 use crate::selection::add_hidden;
 use crate::state::{STATE_TOPIC, TopicState, state_topic};
-use crate::tasks::{Context, about, check_code, is_unsupported, some_of};
+use crate::tasks::{Context, about, is_unsupported, some_of};
 use crate::topics::check_state;
 use thalweg_access::acl::{CLUSTER_NAME, Operation, ResourceType};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_client::requests;
 
 /// The `delete.retention.ms` below which a short pause of the mirror can miss a tombstone.
 const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
@@ -49,20 +48,21 @@ pub struct CheckReport {
 /// A cluster cannot be read at all.
 pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckReport, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
-    let context = clusters.context;
     let mut report = CheckReport::default();
     let (situation, names) = report.select(&mut clusters, options).await?;
     let new = report
         .check_topics(&clusters, &situation, &names, options.keep)
         .await;
-    report.topics = names.len();
+    // A prefix stands for hidden topics, which are neither counted nor looked up on the target.
+    let listed = Vec::from_iter(names.iter().map(|it| &**it).filter(|it| !it.ends_with('*')));
+    report.topics = listed.len();
     let sides = [&situation.source.topology, &situation.target.topology];
     report.note(options.topics.check_names(sides));
     report.problems.extend(names.is_empty().then(|| {
         "the source has no selected topic that the mirror's user may describe".to_owned()
     }));
-    let created = context
-        .retry(async || create_topics(&mut clusters.target, &new, true).await)
+    let created = clusters
+        .retry(async |it| create_topics(&mut it.target, &new, true).await)
         .await;
     let failures = created
         .unwrap_or_else(|failure| vec![Err(failure)])
@@ -71,7 +71,6 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
         .problems
         .extend(failures.filter_map(Result::err).map(|it| it.message));
     let target = &mut clusters.target;
-    let listed = Vec::from_iter(names.iter().map(|it| &**it));
     report.note_all(permissions::on_topics(target, &listed, &ON_COPIES).await);
     report.note_all(permissions::on_topics(target, &[STATE_TOPIC], &ON_STATE_TOPIC).await);
     if !options.skips_groups {
@@ -113,19 +112,26 @@ impl CheckReport {
         options: &RunOptions,
     ) -> Result<(Situation, Vec<Arc<str>>), Failure> {
         let context = clusters.context;
-        let mut situation = match context.retry(async || clusters.read(&[]).await).await {
+        let mut situation = match clusters.retry(async |it| it.read(&[]).await).await {
             Ok(situation) => situation,
             Err(failure) => {
                 self.problems.push(failure.message);
                 clusters.read_without_state(&[]).await?
             }
         };
+        let is_given =
+            options.topics.patterns != [None, None] || situation.selected.current.is_empty();
+        let known = if is_given {
+            &options.topics.probes[..]
+        } else {
+            &[]
+        };
         let source = &mut situation.source.topology;
-        let add = async || add_hidden(&mut clusters.source, source, Vec::new(), |_| true).await;
+        let add = async || add_hidden(&mut clusters.source, source, known.to_vec(), |_| true).await;
         context.retry(add).await?;
         let mut names = situation.names_or_selected(&[]);
         let topics = &situation.source.topology.topics;
-        if options.topics.patterns != [None, None] || situation.selected.current.is_empty() {
+        if is_given {
             situation.selected.current = vec![options.topics.clone()];
             names = topics.keys().cloned().collect();
             names.retain(|it| options.topics.contains(it));
@@ -136,14 +142,6 @@ impl CheckReport {
         if !others.is_empty() {
             self.warnings
                 .push(format!("these topics are not selected: {others}"));
-        }
-        // No topic has this name, so only a permission for all topics applies to it.
-        let probe = clusters.source.topology_of(&["*"]).await;
-        let acls = access::describe(&mut clusters.source, Kind::Acls).await;
-        if acls.is_err() || !probe.is_ok_and(|it| it.topics.values().all(|it| !it.is_hidden())) {
-            let warning = "topics may be hidden, because the mirror's user may not describe all \
-                           topics and ACLs of the source; compare their number with the source's";
-            self.warnings.push(warning.to_owned());
         }
         Ok((situation, names))
     }
@@ -373,28 +371,18 @@ fn first_cluster_acl(copied: &Grants, present: &Grants) -> Option<String> {
 }
 
 async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failure> {
-    let request = requests::describe_users();
-    let response =
-        client
-            .call(0..=0, request)
-            .await
-            .map_err(|failure| match is_unsupported(&failure) {
-                true => Failure::failed("Kafka lists its users from version 2.7 on"),
-                false => failure,
-            })?;
-    let what = format_args!("listing the users of {}", client.side);
-    check_code(response.error_code, response.error_message.as_deref(), what)?;
-    Ok(response
-        .results
-        .iter()
-        .map(|it| it.user.to_string())
-        .collect())
+    match client.describe_users().await {
+        Err(failure) if is_unsupported(&failure) => {
+            Err(Failure::failed("Kafka lists its users from version 2.7 on"))
+        }
+        users => users,
+    }
 }
 
 /// Returns the warning about the authorizer's settings, with their values if the source shows them.
 async fn super_users(source: &Client<'_>, topology: &Topology) -> String {
     let keys = ["super.users", "allow.everyone.if.no.acl.found"];
-    let values = of_broker(source, topology, &keys).await;
+    let values = source.broker_configs(topology, &keys).await;
     let shown = match values.is_empty() {
         true => " see the source's server.properties".to_owned(),
         false => values

@@ -47,13 +47,9 @@ pub async fn check_log_start(
         return Ok(Cleanup::Expired);
     }
     if configs.is_compacted() {
-        let scope = Scope {
-            end: offset_of(&context, target, Bound::HighWatermark).await?,
-            is_compacted: true,
-            is_growing: true,
-            rate: None,
-            retained_ms: configs.only_compacted_for_ms(),
-        };
+        let copied = offset_of(&context, target, Bound::HighWatermark).await?;
+        let mut scope = Scope::of_keys(copied, None);
+        scope.retained_ms = configs.only_compacted_for_ms();
         match compare_all(context, pair, scope).await? {
             outcome if outcome.difference.is_some() => {}
             outcome if outcome.is_incomplete => return Ok(Cleanup::Unknown),
@@ -107,14 +103,7 @@ pub async fn check_compaction(
         "comparing the keys of {}:{}",
         target.topic, target.index
     ));
-    let scope = Scope {
-        end,
-        is_compacted: true,
-        is_growing: true,
-        rate,
-        retained_ms: None,
-    };
-    let outcome = compare_all(context, &subject.pair, scope).await?;
+    let outcome = compare_all(context, &subject.pair, Scope::of_keys(end, rate)).await?;
     let lacking = outcome.compacted_on_target.filter(|_| needs_all);
     Ok(match (lacking, outcome.difference) {
         (Some(offset), _) => Cleanup::Different(format!(

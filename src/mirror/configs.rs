@@ -1,25 +1,20 @@
-//! The topic configs that follow the source, and the requests that create and change topics.
+//! The topic configs that follow the source, and those that make a topic a copy.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::network::Peer;
 use crate::partitions::Results;
 use crate::routing::{Client, Topology};
-use crate::tasks::{Context, check_code, some_of};
+use crate::tasks::some_of;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
-use thalweg_client::admin::TopicCounts;
-use thalweg_client::admin::configs::{BROKER, TOPIC, TOPIC_SOURCE};
-use thalweg_client::requests;
+use thalweg_client::nonblocking::admin::Setting;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
+
+pub use thalweg_client::nonblocking::admin::{Configs, NewTopic};
 
 /// The broker config that limits the size of an append.
 pub const REQUEST_LIMIT: &str = "socket.request.max.bytes";
-/// The most topics in one request.
-const TOPICS_PER_REQUEST: usize = 200;
 
 /// The keys whose effective values are copied, so that a broker-wide default of the source holds on
 /// the target too.
@@ -64,8 +59,6 @@ const OF_THE_CLUSTER: [&str; 5] = [
     "unclean.leader.election.enable",
 ];
 
-pub type Configs = BTreeMap<String, String>;
-
 /// The configs of a topic that matter to the mirror.
 #[derive(Clone, Debug, Default)]
 pub struct Described {
@@ -78,19 +71,11 @@ pub struct Described {
     replaced: Vec<String>,
 }
 
-/// A topic to create in the state `mirroring`.
-#[derive(Clone, Debug)]
-pub struct NewTopic {
-    pub name: Arc<str>,
-    pub partitions: i32,
-    pub configs: Configs,
-}
-
 impl Described {
     /// Builds the description from each key, its value, and whether the topic sets it.
-    fn of<'a>(entries: impl Iterator<Item = (&'a str, &'a str, bool)> + Clone) -> Self {
+    pub fn of(entries: &[Setting<'_>]) -> Self {
         let mut described = Self::default();
-        for (key, value, is_set) in entries.clone() {
+        for &(key, value, is_set) in entries {
             if COPIED.contains(&key) {
                 let nearest = nearest_value(key, value);
                 let remark = nearest.map(|it| format!("{key}={value} becomes {}", Quoted(it)));
@@ -104,7 +89,7 @@ impl Described {
                 described.others.push(key.to_owned());
             }
         }
-        for (_, difference, _) in entries.filter(|it| it.0 == TIMESTAMP_DIFFERENCE) {
+        for &(_, difference, _) in entries.iter().filter(|it| it.0 == TIMESTAMP_DIFFERENCE) {
             for key in TIMESTAMP_LIMITS {
                 let limit = described.values.entry(key.to_owned()).or_default();
                 if limit.parse().unwrap_or(i64::MAX) == i64::MAX {
@@ -233,116 +218,10 @@ fn is_same(left: &str, right: &str) -> bool {
     }
 }
 
-/// Returns the results of a response in the order of the request's names.
-fn in_order<'a, T>(
-    names: impl Iterator<Item = &'a str>,
-    results: impl Iterator<Item = (String, Result<T, Failure>)>,
-) -> Results<T> {
-    let mut results = BTreeMap::from_iter(results);
-    let omitted = |name| {
-        Err(Failure::try_again(format!(
-            "the response lacks the topic {name}"
-        )))
-    };
-    let results = names.map(|name| results.remove(name).unwrap_or_else(|| omitted(name)));
-    results.collect()
-}
-
-pub async fn describe(
-    client: &mut Client<'_>,
-    topics: &[Arc<str>],
-) -> Result<Results<Described>, Failure> {
-    let mut all = Vec::new();
-    for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let request = requests::describe_configs(TOPIC, topics.iter().map(|it| &**it), None);
-        let response = client.call(1..=4, request).await?;
-        let results = response.results.iter().map(|result| {
-            let (name, side) = (result.resource_name.as_str(), client.side);
-            let what = format_args!("describing the configs of {name} on {side}");
-            let checked = check_code(result.error_code, result.error_message.as_deref(), what);
-            let entries = result.configs.iter().filter_map(|it| {
-                let is_set = it.config_source == TOPIC_SOURCE;
-                Some((it.name.as_str(), it.value.as_deref()?, is_set))
-            });
-            (name.to_owned(), checked.map(|()| Described::of(entries)))
-        });
-        all.extend(in_order(topics.iter().map(|it| &**it), results));
-    }
-    Ok(all)
-}
-
-/// Returns the values of some keys of one resource, which is given by its type and name.
-pub async fn describe_keys(
-    context: &Context<'_>,
-    peer: &Peer,
-    (kind, name): (i8, &str),
-    keys: &[&str],
-) -> Result<Configs, Failure> {
-    let request = requests::describe_configs(kind, [name], Some(keys));
-    let mut configs = Configs::new();
-    for result in context.call(peer, 1..=4, request).await?.results {
-        let what = format_args!(
-            "describing the configs of {} on {}",
-            Quoted(name),
-            peer.side
-        );
-        check_code(result.error_code, result.error_message.as_deref(), what)?;
-        for entry in result.configs {
-            configs.extend(
-                entry
-                    .value
-                    .map(|it| (entry.name.to_string(), it.to_string())),
-            );
-        }
-    }
-    Ok(configs)
-}
-
-/// Returns the values of some keys of the client's broker, or none if they cannot be read.
-pub async fn of_broker(client: &Client<'_>, topology: &Topology, keys: &[&str]) -> Configs {
-    let current = client.peer().ok().map(|it| it.address);
-    let broker = topology
-        .brokers
-        .iter()
-        .min_by_key(|it| Some(it.1) != current.as_ref());
-    let Some(peer) = broker.and_then(|it| topology.peer(*it.0)) else {
-        return Configs::new();
-    };
-    let context = client.context.with_timeout(client.context.timing.metadata);
-    let id = peer.broker.to_string();
-    let described = describe_keys(&context, &peer, (BROKER, &id), keys).await;
-    described.unwrap_or_default()
-}
-
 /// Returns the size of the largest request that a cluster accepts, if that can be read.
 pub async fn request_bytes_max(client: &Client<'_>, topology: &Topology) -> Option<usize> {
-    let configs = of_broker(client, topology, &[REQUEST_LIMIT]).await;
+    let configs = client.broker_configs(topology, &[REQUEST_LIMIT]).await;
     configs.get(REQUEST_LIMIT)?.parse().ok()
-}
-
-/// Sets configs of topics, and leaves their other keys alone.
-pub async fn alter(
-    client: &mut Client<'_>,
-    changes: &[(Arc<str>, Configs)],
-) -> Result<Results<()>, Failure> {
-    let mut all = Vec::new();
-    for changes in changes.chunks(TOPICS_PER_REQUEST) {
-        let resources = changes
-            .iter()
-            .map(|(name, configs)| requests::alteration(TOPIC, name, configs, &[]));
-        let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
-        let response = client.call(0..=1, request).await?;
-        let results = response.responses.iter().map(|it| {
-            let (name, side) = (it.resource_name.as_str(), client.side);
-            let what = format_args!("changing the configs of {name} on {side}");
-            (
-                name.to_owned(),
-                check_code(it.error_code, it.error_message.as_deref(), what),
-            )
-        });
-        all.extend(in_order(changes.iter().map(|it| &*it.0), results));
-    }
-    Ok(all)
 }
 
 pub fn with_state(mut configs: Configs, state: MirrorState) -> Configs {
@@ -358,7 +237,7 @@ pub async fn set_state(
 ) -> Result<(), Failure> {
     let configs = with_state(Configs::new(), state);
     let changes = Vec::from_iter(topics.iter().map(|name| (name.clone(), configs.clone())));
-    alter(client, &changes).await?.into_iter().collect()
+    client.alter_configs(&changes).await?.into_iter().collect()
 }
 
 /// Creates topics in the state `mirroring`, with the target's default replication factor.
@@ -367,67 +246,20 @@ pub async fn create_topics(
     topics: &[NewTopic],
     validate_only: bool,
 ) -> Result<Results<()>, Failure> {
-    let mut all = Vec::new();
-    for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let creatable = topics.iter().flat_map(|topic| {
-            let counts = TopicCounts {
-                partitions: topic.partitions,
-                replication_factor: -1,
-            };
-            let configs = with_state(topic.configs.clone(), MirrorState::Mirroring);
-            requests::create_topics([&topic.name], counts, &Vec::from_iter(configs)).topics
-        });
-        let request = CreateTopicsRequest::default()
-            .with_topics(creatable.collect())
-            .with_timeout_ms(client.context.broker_timeout_ms())
-            .with_validate_only(validate_only);
-        let response = client.call(4..=7, request).await?;
-        let results = response.topics.iter().map(|it| {
-            let (name, message) = (it.name.as_str(), it.error_message.as_deref());
-            (
-                name.to_owned(),
-                check_creation(name, it.error_code, message),
-            )
-        });
-        all.extend(in_order(topics.iter().map(|it| &*it.name), results));
+    let copies = topics.iter().map(|topic| NewTopic {
+        configs: with_state(topic.configs.clone(), MirrorState::Mirroring),
+        ..topic.clone()
+    });
+    let copies = Vec::from_iter(copies);
+    let mut results = client.create_topics(&copies, validate_only).await?;
+    for failure in results.iter_mut().filter_map(|it| it.as_mut().err()) {
+        let message = &mut failure.message;
+        if message.contains(ErrorCode::InvalidConfig.name()) && message.contains(MIRROR_STATE) {
+            *message +=
+                "; the target must be a Thalweg cluster whose nodes all have `thalweg mirror`";
+        }
     }
-    Ok(all)
-}
-
-fn check_creation(name: &str, code: i16, message: Option<&str>) -> Result<(), Failure> {
-    let checked = check_code(code, message, format_args!("creating {name} on the target"));
-    let names_state = message.is_some_and(|it| it.contains(MIRROR_STATE));
-    checked.map_err(|failure| match ErrorCode::from_i16(code) {
-        // An earlier request has succeeded, and the metadata will show that.
-        Some(ErrorCode::TopicAlreadyExists) => Failure::try_again(failure.message),
-        Some(ErrorCode::InvalidConfig) if names_state => Failure::failed(format!(
-            "{}; the target must be a Thalweg cluster whose nodes all have `thalweg mirror`",
-            failure.message
-        )),
-        _ => failure,
-    })
-}
-
-/// Raises the partition counts of topics.
-pub async fn add_partitions(
-    client: &mut Client<'_>,
-    counts: &[(Arc<str>, i32)],
-) -> Result<Results<()>, Failure> {
-    let mut all = Vec::new();
-    for counts in counts.chunks(TOPICS_PER_REQUEST) {
-        let request =
-            requests::create_partitions(counts).with_timeout_ms(client.context.broker_timeout_ms());
-        let response = client.call(0..=3, request).await?;
-        let results = response.results.iter().map(|it| {
-            let what = format_args!("adding partitions to {} on the target", it.name.as_str());
-            (
-                it.name.to_string(),
-                check_code(it.error_code, it.error_message.as_deref(), what),
-            )
-        });
-        all.extend(in_order(counts.iter().map(|it| &*it.0), results));
-    }
-    Ok(all)
+    Ok(results)
 }
 
 #[cfg(test)]
@@ -435,7 +267,7 @@ mod tests {
     use super::*;
 
     fn described(entries: &[(&'static str, &'static str, bool)]) -> Described {
-        Described::of(entries.iter().copied())
+        Described::of(entries)
     }
 
     #[test]

@@ -67,8 +67,8 @@ impl<'a> Clusters<'a> {
         let is_selected = |name: &str| {
             copies.binary_search(&name.into()).is_ok() || situation.selected.requires(name)
         };
-        let listed = situation.selected.current.iter().flat_map(|it| &it.names);
-        let known = listed.map(|it| it.as_str().into()).chain(copies.clone());
+        let listed = situation.selected.current.iter().flat_map(|it| &it.probes);
+        let known = listed.chain(&copies).cloned();
         add_hidden(&mut self.source, source, known.collect(), is_selected).await?;
         Ok(situation)
     }
@@ -87,18 +87,27 @@ impl<'a> Clusters<'a> {
         })
     }
 
+    /// Repeats `attempt` like `Context::retry`, with other brokers after each failure.
+    pub async fn retry<T>(
+        &mut self,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let context = self.context;
+        let attempt = async || {
+            let result = attempt(self).await;
+            self.note(result)
+        };
+        context.retry(attempt).await
+    }
+
     /// Makes the next attempt use other brokers after a failure, which outdated metadata may have
     /// caused.
     pub fn note<T>(&mut self, result: Result<T, Failure>) -> Result<T, Failure> {
         if result.is_err() {
-            self.switch_brokers();
+            self.source.switch_broker();
+            self.target.switch_broker();
         }
         result
-    }
-
-    pub fn switch_brokers(&mut self) {
-        self.source.switch_broker();
-        self.target.switch_broker();
     }
 }
 

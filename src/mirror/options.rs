@@ -1,6 +1,9 @@
 //! The settings of the mirror's commands.
 
+use std::sync::Arc;
+
 use regex::Regex;
+use regex_syntax::hir::literal::Extractor;
 
 use crate::routing::Topology;
 use crate::tasks::some_of;
@@ -16,29 +19,41 @@ const INTERNAL_TOPICS: [&str; 4] = [
     "__remote_log_metadata",
 ];
 
-/// The prefixes of the topics with which providers and operators monitor a cluster. Its user cannot
-/// stop their producers.
-const PROVIDER_PREFIXES: [&str; 9] = [
+/// The prefixes of the topics with which providers and operators monitor and manage a cluster. Its
+/// user cannot stop their producers.
+const PROVIDER_PREFIXES: [&str; 12] = [
     "__amazon_msk_canary",
     "__redpanda",
     "_redpanda",
+    "__internal_confluent_only_",
+    "_confluent-link-metadata",
     "_confluent-metrics",
     "_confluent-telemetry-metrics",
     "_confluent_balancer_",
     "__CruiseControlMetrics",
+    "__KafkaCruiseControl",
     "__strimzi_canary",
     "strimzi.cruisecontrol.",
 ];
 
 /// The topics to copy. The default selects all but the internal ones and those of providers.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Selection {
     include: Option<Regex>,
     exclude: Option<Regex>,
     /// The items of `--topics` that are plain names.
-    pub(crate) names: Vec<String>,
+    names: Vec<String>,
+    /// The names and prefixes that cover all selected topics. A prefix ends with `*`, which no
+    /// topic's name has, so that only an ACL for all topics with that prefix applies to it.
+    pub(crate) probes: Vec<Arc<str>>,
     /// `--topics` and `--exclude`, as they were given.
     pub(crate) patterns: [Option<String>; 2],
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self::new(None, None).expect("there is no expression")
+    }
 }
 
 impl Selection {
@@ -48,23 +63,30 @@ impl Selection {
     /// An expression is invalid.
     pub fn new(include: Option<&str>, exclude: Option<&str>) -> Result<Self, Failure> {
         let compile = |flag: &str, pattern: &str| {
-            // A topic name cannot contain a comma, so a list of names is accepted too.
-            let pattern = match pattern.contains('{') {
-                true => pattern.to_owned(),
-                false => Vec::from_iter(pattern.split(',').map(str::trim)).join("|"),
-            };
+            let pattern = items_of(pattern).join("|");
             let whole = Regex::new(&pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
             whole.map_err(|error| {
                 Failure::usage(format!("{flag} is not a regular expression: {error}"))
             })
         };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        let list = include.filter(|it| !it.contains(['{', '(', '[']));
-        let names = list.unwrap_or_default().split(',').map(str::trim);
-        let names = names.filter(|it| !it.is_empty() && it.chars().all(is_plain));
+        let pattern = include.unwrap_or(".*");
+        let mut items = items_of(pattern);
+        // A comma within brackets does not end an item.
+        let whole = items.join("|");
+        if pattern.contains(['(', '[']) {
+            items = vec![&whole];
+        }
+        let (names, others): (Vec<&str>, Vec<&str>) = items
+            .into_iter()
+            .partition(|it| !it.is_empty() && it.chars().all(is_plain));
+        let probes = others.into_iter().flat_map(probes_of);
         Ok(Self {
             patterns: [include, exclude].map(|it| it.map(str::to_owned)),
-            names: names.map(str::to_owned).collect(),
+            probes: probes
+                .chain(names.iter().map(|it| Arc::from(*it)))
+                .collect(),
+            names: names.into_iter().map(str::to_owned).collect(),
             include: include.map(|it| compile("--topics", it)).transpose()?,
             exclude: exclude.map(|it| compile("--exclude", it)).transpose()?,
         })
@@ -92,17 +114,43 @@ impl Selection {
         format!("{:08x}", crc32c(patterns.join("\n").as_bytes()))
     }
 
+    /// Returns whether a topic is selected. For `PREFIX*` it says whether any such topic may be.
     pub fn contains(&self, topic: &str) -> bool {
-        !is_internal(topic)
-            && self.include.as_ref().is_none_or(|it| it.is_match(topic))
-            && !self.excludes(topic)
+        let mut prefixes = self.probes.iter().filter_map(|it| it.strip_suffix('*'));
+        let is_included = match topic.strip_suffix('*') {
+            Some(prefix) => prefixes.any(|it| prefix.starts_with(it)),
+            None => self.include.as_ref().is_none_or(|it| it.is_match(topic)),
+        };
+        is_included && !is_internal(topic) && !self.excludes(topic)
     }
 
     /// Returns whether a topic is left out on purpose, and not merely missing from `--topics`.
     pub(crate) fn excludes(&self, topic: &str) -> bool {
-        self.exclude.as_ref().is_some_and(|it| it.is_match(topic))
+        // An expression such as `[^o].*` matches `*`, although it does not exclude every topic.
+        topic != "*" && self.exclude.as_ref().is_some_and(|it| it.is_match(topic))
             || self.include.is_none() && PROVIDER_PREFIXES.iter().any(|it| topic.starts_with(it))
     }
+}
+
+/// Splits a list at its commas, which no topic's name has, unless one may be part of `{1,2}`.
+fn items_of(pattern: &str) -> Vec<&str> {
+    if pattern.contains('{') {
+        return vec![pattern];
+    }
+    pattern.split(',').map(str::trim).collect()
+}
+
+/// Returns the names and prefixes that cover all matches of an expression.
+fn probes_of(pattern: &str) -> Vec<Arc<str>> {
+    let found = regex_syntax::parse(pattern).map(|it| Extractor::new().extract(&it));
+    let Some(literals) = found.as_ref().ok().and_then(|it| it.literals()) else {
+        return vec!["*".into()];
+    };
+    let probes = literals.iter().map(|it| {
+        let rest = if it.is_exact() { "" } else { "*" };
+        format!("{}{rest}", String::from_utf8_lossy(it.as_bytes()))
+    });
+    probes.filter(|it| !it.is_empty()).map(Arc::from).collect()
 }
 
 /// Returns whether a topic is never copied.
@@ -140,5 +188,61 @@ mod tests {
         assert!(all.contains("_schemas"));
         assert!(!all.contains("__consumer_offsets") && !all.contains(STATE_TOPIC));
         assert!(Selection::new(Some("a)|(b"), None).is_err());
+    }
+
+    #[test]
+    fn the_probes_of_a_selection_cover_all_that_it_can_match() {
+        for (pattern, expected) in [
+            (None, "*"),
+            (Some(".*-eu"), "*"),
+            (Some("eu.orders,"), "eu.orders"),
+            (Some("orders, pay.*-eu"), "pay* orders"),
+            (Some(r"eu\..*"), "eu.*"),
+            (Some("(a,b)-.+"), "a-* b-*"),
+            (Some("ab{1,2}"), "ab*"),
+        ] {
+            let selection = Selection::new(pattern, None).unwrap();
+
+            assert_eq!(selection.probes.join(" "), expected, "{pattern:?}");
+            assert!(selection.probes.iter().all(|it| selection.contains(it)));
+        }
+    }
+
+    #[test]
+    fn a_prefix_is_selected_if_a_topic_with_it_may_be() {
+        let contains =
+            |include, exclude, it| Selection::new(include, exclude).unwrap().contains(it);
+
+        assert!(contains(Some(".*-eu"), None, "pay*"));
+        assert!(!contains(Some("orders.*"), None, "pay*"));
+        assert!(!contains(Some("payments"), None, "pay*"));
+        assert!(!contains(None, Some("pay.*"), "pay*"));
+        assert!(contains(None, Some("[^o].*"), "*"));
+    }
+
+    #[test]
+    fn the_topics_of_providers_are_selected_only_by_name() {
+        for name in [
+            "__amazon_msk_canary",
+            "_redpanda_e2e_probe",
+            "_redpanda.audit_log",
+            "__redpanda.cloud.sla_verification",
+            "__internal_confluent_only_broker_info",
+            "_confluent-link-metadata",
+            "_confluent-metrics",
+            "_confluent-telemetry-metrics",
+            "_confluent_balancer_api_state",
+            "__CruiseControlMetrics",
+            "__KafkaCruiseControlPartitionMetricSamples",
+            "__strimzi_canary",
+            "strimzi.cruisecontrol.metrics",
+        ] {
+            assert!(!Selection::default().contains(name), "{name}");
+            assert!(Selection::new(Some(name), None).unwrap().contains(name));
+        }
+        // These have the state of a user's applications.
+        for name in ["_schemas", "_confluent-ksql-default__command_topic"] {
+            assert!(Selection::default().contains(name), "{name}");
+        }
     }
 }

@@ -7,9 +7,8 @@ use crate::tasks::{is_unsupported, some_of};
 use thalweg_access::acl::Operation;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
-use thalweg_client::{metadata_request, text};
+use thalweg_client::{metadata_request, requests, text};
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::{GroupId, HeartbeatRequest};
 
 /// An operation, and what the mirror needs it for.
 pub type Need = (Operation, &'static str);
@@ -79,7 +78,7 @@ pub async fn on_topics(
 pub async fn on_groups(client: &mut Client<'_>, names: &[&str]) -> Result<Vec<String>, Failure> {
     let mut denied = Vec::new();
     for name in names {
-        let request = HeartbeatRequest::default().with_group_id(GroupId(text(name)));
+        let request = requests::heartbeat(text(name).into(), 0, "");
         let code = client.call(0..=4, request).await?.error_code;
         denied.extend((code == ErrorCode::GroupAuthorizationFailed.code()).then_some(Quoted(name)));
     }

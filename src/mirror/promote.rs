@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::RunOptions;
-use crate::configs::{self, set_state, with_state};
+use crate::configs::{set_state, with_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
@@ -226,10 +226,9 @@ async fn decide(
         configs.push((copy.name.clone(), changed));
     }
     configs.retain(|(_, changes)| !changes.is_empty());
-    configs::alter(&mut clusters.target, &configs)
-        .await?
-        .into_iter()
-        .collect::<Result<(), _>>()?;
+    for result in clusters.target.alter_configs(&configs).await? {
+        result?;
+    }
     let names = Vec::from_iter(copies.iter().map(|it| it.name.clone()));
     let (view, state) = (&situation.target, &situation.state);
     let target = &mut clusters.target;
@@ -315,7 +314,7 @@ pub async fn complete(
         changes.push(Change::set(Key::Promotion(*id), &completed));
     }
     close(&target.context, &routes).await?;
-    for result in configs::alter(target, &writable).await? {
+    for result in target.alter_configs(&writable).await? {
         result?;
     }
     state::write(target, &changes).await?;

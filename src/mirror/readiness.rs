@@ -17,7 +17,7 @@ use crate::cleanup::{Cleanup, check_compaction, check_log_start};
 use crate::copies::{Clusters, Situation, stopped};
 use crate::routing::Route;
 use crate::state::TopicState;
-use crate::tasks::{Context, about};
+use crate::tasks::{Context, about, fail_with_all};
 use crate::topics::exists_already;
 use crate::validate::{Proof, Subject, Survey, Validated, conclude, survey};
 use thalweg_base::failure::Failure;
@@ -192,16 +192,18 @@ impl<'a> Readiness<'a> {
         situation: &Situation,
         names: &[Arc<str>],
     ) {
-        let context = self.context;
-        let deadline = context.now() + context.timing.command;
-        self.assess(clusters, situation, names).await;
-        while self.found.has_unknown() && context.now() < deadline {
-            context.sleep(context.timing.checkpoint).await;
-            clusters.switch_brokers();
-            if let Ok(situation) = clusters.read(&[]).await {
+        let mut is_repeated = false;
+        let attempts = clusters.retry(async |clusters| {
+            if !std::mem::replace(&mut is_repeated, true) {
+                self.assess(clusters, situation, names).await;
+            } else if let Ok(situation) = clusters.read(&[]).await {
                 self.assess(clusters, &situation, names).await;
             }
-        }
+            let unknown = self.found.obstacles().find(|it| it.1 == Severity::Unknown);
+            fail_with_all(unknown.map(|it| it.2))
+        });
+        // The last failure is among the findings.
+        let _ = attempts.await;
     }
 
     /// Applies only the rules for copies.

@@ -6,13 +6,10 @@ use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::readiness::{Readiness, Severity};
 use crate::state::{self, Change, Key};
-use crate::tasks::{about, check_code, copy_of, some_of};
+use crate::tasks::{about, copy_of, some_of};
 use crate::{RunOptions, Timing};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
-use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::DeleteTopicsRequest;
-use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::mirror::MirrorState;
 
 const AWAIT_STOP: &str = "leave `thalweg mirror run` running, which stops a copy that differs";
@@ -30,40 +27,16 @@ pub async fn restart(
     is_confirmed: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut clusters = Clusters::new(net, timing);
-    let context = clusters.context;
-    let (deletions, lines) = context
-        .retry(async || {
-            let result = plan(&mut clusters, topics).await;
-            clusters.note(result)
-        })
-        .await?;
+    let (deletions, lines) = clusters.retry(async |it| plan(it, topics).await).await?;
     for (name, id, partitions) in deletions.into_iter().filter(|_| is_confirmed) {
-        // The id keeps a repeated or delayed request from deleting the next copy.
-        let delete = async || {
-            let topic = DeleteTopicState::default()
-                .with_name(None)
-                .with_topic_id(id);
-            let request = DeleteTopicsRequest::default()
-                .with_topics(vec![topic])
-                .with_timeout_ms(context.broker_timeout_ms());
-            let response = clusters.target.call(6..=6, request).await?;
-            let results = response.responses.iter();
-            results
-                .filter(|it| it.error_code != ErrorCode::UnknownTopicId.code())
-                .try_for_each(|it| {
-                    check_code(
-                        it.error_code,
-                        it.error_message.as_deref(),
-                        format_args!("deleting {name}"),
-                    )
-                })
-        };
-        context.retry(delete).await?;
+        clusters
+            .retry(async |it| it.target.delete_topic(&name, id).await)
+            .await?;
         let checkpoints = (0..partitions).map(|index| Key::Checkpoint(id, index));
         let keys = checkpoints.chain([Key::Binding(id), Key::Stop(id), Key::Progress(id)]);
         let changes = Vec::from_iter(keys.map(Change::remove));
-        context
-            .retry(async || state::write(&mut clusters.target, &changes).await)
+        clusters
+            .retry(async |it| state::write(&mut it.target, &changes).await)
             .await?;
     }
     Ok(lines)

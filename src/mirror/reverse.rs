@@ -28,13 +28,7 @@ pub async fn reverse(
     topics: &[String],
 ) -> Result<Vec<Arc<str>>, Failure> {
     let mut clusters = Clusters::new(net, timing);
-    let context = clusters.context;
-    context
-        .retry(async || {
-            let result = attempt(&mut clusters, topics).await;
-            clusters.note(result)
-        })
-        .await
+    clusters.retry(async |it| attempt(it, topics).await).await
 }
 
 async fn attempt(clusters: &mut Clusters<'_>, topics: &[String]) -> Result<Vec<Arc<str>>, Failure> {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{self, Grant, Kind};
-use crate::routing::{Client, Topology};
+use crate::access::{self, Kind};
+use crate::routing::{Client, Topic, Topology};
 use crate::state::State;
 use crate::tasks::millis;
 use crate::{RunOptions, Selection, Timing};
 use thalweg_access::acl::{PatternType, ResourceType};
 use thalweg_base::failure::Failure;
+use thalweg_wire::ErrorCode;
 
 /// The most names in one Metadata request.
 const NAMES_PER_REQUEST: usize = 1_000;
@@ -97,6 +98,9 @@ pub fn copies_of(state: &State, source: &Topology, target: &Topology) -> Vec<Arc
 
 /// Adds the topics that a list of all topics omits because the user may not describe them. It tries
 /// the `known` names and those in ACLs, where `PREFIX*` stands for the topics with a prefix.
+///
+/// An ACL can hide a single topic of a prefix. So if the ACLs cannot be listed, each of the `known`
+/// prefixes counts as hidden too.
 pub async fn add_hidden(
     source: &mut Client<'_>,
     topology: &mut Topology,
@@ -105,11 +109,10 @@ pub async fn add_hidden(
 ) -> Result<(), Failure> {
     let grants = match access::describe(source, Kind::Acls).await {
         Err(failure) if failure.is_retriable() => return Err(failure),
-        // With `--skip acls` the user need not see them, of which `check` warns.
-        grants => grants.ok().flatten().unwrap_or_default(),
+        grants => grants.map(Option::unwrap_or_default).ok(),
     };
     let mut names = BTreeSet::from_iter(known);
-    let acls = grants.keys().filter_map(Grant::acl);
+    let acls = grants.iter().flatten().filter_map(|it| it.0.acl());
     for acl in acls.filter(|it| it.resource == ResourceType::Topic) {
         names.insert(match acl.pattern {
             PatternType::Literal => acl.name.clone(),
@@ -121,6 +124,13 @@ pub async fn add_hidden(
         let mut found = source.topology_of(names).await?.topics;
         found.retain(|_, it| it.is_hidden() || !it.leaders.is_empty());
         topology.topics.extend(found);
+    }
+    names.retain(|it| grants.is_none() && it.ends_with('*'));
+    for prefix in names {
+        topology.topics.entry(prefix).or_insert(Topic {
+            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+            ..Topic::default()
+        });
     }
     Ok(())
 }

@@ -7,14 +7,14 @@ use uuid::Uuid;
 
 use crate::Timing;
 use crate::configs::{Configs, is_suspended};
-use crate::routing::{Client, Topic};
-
-use crate::network::{Network, Side};
+use crate::copies::Clusters;
+use crate::network::Network;
 use crate::promote::{
     Decided, Promoted, backup_note, close, complete, report_left_out, switch_copies,
 };
+use crate::routing::{Client, Topic};
 use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
-use crate::tasks::{Context, some_of};
+use crate::tasks::some_of;
 use crate::topics::View;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
@@ -33,16 +33,10 @@ pub async fn promote_forced(
     timing: &Timing,
     topics: &[String],
 ) -> Result<Vec<Promoted>, Failure> {
-    let context = Context {
-        net,
-        timing: *timing,
-    };
-    let mut target = Client::new(context, Side::Target);
-    let attempt = async || {
-        let result = force(&mut target, topics).await;
-        result.inspect_err(|_| target.switch_broker())
-    };
-    context.retry(attempt).await
+    let mut clusters = Clusters::new(net, timing);
+    clusters
+        .retry(async |it| force(&mut it.target, topics).await)
+        .await
 }
 
 async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promoted>, Failure> {

@@ -106,7 +106,7 @@ impl View {
     ) -> Result<Self, Failure> {
         let before = client.topology().await?;
         let names = Vec::from_iter(before.topics.keys().filter(|it| is_selected(it)).cloned());
-        let described = configs::describe(client, &names).await?;
+        let described = client.describe_configs(&names, Described::of).await?;
         // Configs are requested by name, so they may be those of a topic that was created again.
         let topology = client.topology().await?;
         let id_in = |topology: &Topology, name: &str| topology.topics.get(name).map(|it| it.id);
@@ -197,9 +197,10 @@ impl<'a> TopicSync<'a> {
         source.topology.check_differs_from(&target.topology)?;
         // The state is read last. `reverse` writes it before it sets `mirroring`.
         self.state.update(&mut self.target, Parts::All).await?;
-        let copies = copies_of(&self.state, &source.topology, &target.topology);
-        let is_first_run = copies.is_empty();
-        add_hidden(&mut self.source, &mut source.topology, copies, is_selected).await?;
+        let mut known = copies_of(&self.state, &source.topology, &target.topology);
+        let is_first_run = known.is_empty();
+        known.extend_from_slice(&self.options.topics.probes);
+        add_hidden(&mut self.source, &mut source.topology, known, is_selected).await?;
         let (mut round, mut plan) = (Round::default(), Plan::default());
         round.cluster_id.clone_from(&source.topology.cluster_id);
         if is_first_run {
@@ -368,7 +369,7 @@ impl<'a> TopicSync<'a> {
 
     async fn perform(&mut self, plan: Plan, round: &mut Round) -> Result<(), Failure> {
         let target = &mut self.target;
-        for result in configs::alter(target, &plan.backups).await? {
+        for result in target.alter_configs(&plan.backups).await? {
             result?;
         }
         self.state.write(target, plan.state).await?;
@@ -380,9 +381,9 @@ impl<'a> TopicSync<'a> {
                 .obstacles
                 .insert(topic.name, result.err().unwrap_or_else(pending));
         }
-        let added = configs::add_partitions(target, &plan.partitions).await?;
+        let added = target.add_partitions(&plan.partitions).await?;
         round.has_created |= added.iter().any(Result::is_ok);
-        let altered = configs::alter(target, &plan.configs).await?;
+        let altered = target.alter_configs(&plan.configs).await?;
         let failures = added.into_iter().chain(altered).filter_map(Result::err);
         round.errors.extend(failures);
         Ok(())

@@ -110,7 +110,7 @@ pub async fn verify(
 ) -> Result<Verification, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
-    let situation = context.retry(async || clusters.read(topics).await).await?;
+    let situation = clusters.retry(async |it| it.read(topics).await).await?;
     let mut names = situation.names_or_selected(topics);
     if names.is_empty() {
         return Err(Failure::failed("the target has no copies from this source"));

@@ -1,5 +1,5 @@
 //! A client's identity is an argument. Only the `compat` modules may use the process-wide one,
-//! which released functions need.
+//! which released functions need. The mirror has no client of its own either.
 
 use super::check;
 use super::source::{has_word, is_test_file, rust_files};
@@ -32,6 +32,17 @@ fn only_compat_modules_use_the_process_wide_identity() {
     }
 
     check("an identity that is not a `Connector` argument", violations);
+}
+
+#[test]
+fn the_mirror_leaves_the_messages_of_the_protocol_to_the_client() {
+    let sources = rust_files("src/mirror").into_iter();
+    let violations = sources.filter(|it| it.code.contains("thalweg_wire::messages"));
+
+    check(
+        "a request outside `client`",
+        violations.map(|it| it.path).collect(),
+    );
 }
 
 #[test]

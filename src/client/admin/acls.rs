@@ -1,6 +1,7 @@
 //! Creates, describes and deletes ACLs.
 
 use super::Admin;
+use crate::responses::Entries;
 use crate::{Failure, text};
 use thalweg_access::acl::{
     Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
@@ -18,9 +19,8 @@ impl Admin {
     pub fn create_acls(&self, acls: &[Acl]) -> Result<(), Failure> {
         let request = creation(acls);
         let (_, reply) = self.connect()?.call(&request)?;
-        for (result, acl) in reply.results.iter().zip(acls) {
-            let message = result.error_message.as_deref();
-            self.check(result.error_code, message, &format!("adding {acl}"))?;
+        for (result, acl) in reply.outcomes().zip(acls) {
+            self.check(result.code, result.message, &format!("adding {acl}"))?;
         }
         Ok(())
     }
@@ -68,7 +68,7 @@ impl Admin {
     }
 }
 
-pub fn creation(acls: &[Acl]) -> CreateAclsRequest {
+pub(crate) fn creation(acls: &[Acl]) -> CreateAclsRequest {
     let creations = acls.iter().map(|acl| {
         AclCreation::default()
             .with_resource_type(acl.resource.code())
@@ -83,7 +83,7 @@ pub fn creation(acls: &[Acl]) -> CreateAclsRequest {
 }
 
 /// Builds a request for the ACLs that apply to a resource, or for all.
-pub fn description(wanted: Option<&(ResourceType, &str)>) -> DescribeAclsRequest {
+pub(crate) fn description(wanted: Option<&(ResourceType, &str)>) -> DescribeAclsRequest {
     let pattern = wanted.map_or(PatternFilter::Any, |_| PatternFilter::Match);
     DescribeAclsRequest::default()
         .with_resource_type_filter(wanted.map_or(ANY, |(kind, _)| kind.code()))
@@ -95,7 +95,7 @@ pub fn description(wanted: Option<&(ResourceType, &str)>) -> DescribeAclsRequest
         .with_permission_type(ANY)
 }
 
-pub fn described(reply: &DescribeAclsResponse) -> Result<Vec<Acl>, Failure> {
+pub(crate) fn described(reply: &DescribeAclsResponse) -> Result<Vec<Acl>, Failure> {
     let mut acls = Vec::new();
     for on in &reply.resources {
         for it in &on.acls {
@@ -113,7 +113,7 @@ pub fn described(reply: &DescribeAclsResponse) -> Result<Vec<Acl>, Failure> {
     Ok(acls)
 }
 
-pub fn deletion(filters: &[AclFilter]) -> DeleteAclsRequest {
+pub(crate) fn deletion(filters: &[AclFilter]) -> DeleteAclsRequest {
     let filters = filters.iter().map(|filter| {
         DeleteAclsFilter::default()
             .with_resource_type_filter(filter.resource.map_or(ANY, ResourceType::code))

@@ -11,11 +11,13 @@ use thalweg_wire::messages::alter_partition_reassignments_request::{
 };
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, MetadataResponse, TopicName,
+    ListPartitionReassignmentsResponse, MetadataResponse,
 };
 
 use super::{ADMIN_TIMEOUT_MS, Admin};
-use crate::{Client, Failure, NEWEST, NodeNumbers, shown, text};
+use crate::requests::{by_topic, topic_name};
+use crate::responses::rows;
+use crate::{Client, Failure, NEWEST, NodeNumbers, shown};
 
 /// The replicas of one partition. All ids are broker ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -145,14 +147,12 @@ impl Admin {
     /// Starts the reassignments. Those of one topic must be adjacent.
     pub fn reassign(&self, reassignments: &[Reassignment]) -> Result<(), Failure> {
         let request = request_of(reassignments);
-        let reply = self.call_controller(&request, NEWEST, |reply| Some(reply.error_code))?;
+        let reply = self.call_controller(&request, NEWEST, |reply| reply.error_code)?;
         let message = reply.error_message.as_deref();
         self.check(reply.error_code, message, "the reassignment")?;
-        for topic in &reply.responses {
-            for it in &topic.partitions {
-                let what = format!("partition {} of {}", it.partition_index, shown(&topic.name));
-                self.check(it.error_code, it.error_message.as_deref(), &what)?;
-            }
+        for it in rows!(reply.responses, name, |it| it.error_message.as_deref()) {
+            let what = format!("partition {} of {}", it.index, shown(it.topic));
+            self.check(it.code, it.value, &what)?;
         }
         Ok(())
     }
@@ -191,14 +191,13 @@ fn request_of(reassignments: &[Reassignment]) -> AlterPartitionReassignmentsRequ
             .with_partition_index(it.partition)
             .with_replicas(Some(it.replicas.iter().copied().map(BrokerId).collect()))
     };
-    let topics = reassignments.chunk_by(|one, next| one.topic == next.topic);
-    let topics = topics.map(|all| {
-        ReassignableTopic::default()
-            .with_name(TopicName(text(&all[0].topic)))
-            .with_partitions(all.iter().map(partition).collect())
+    let partitions = reassignments.iter().map(|it| (&it.topic, partition(it)));
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = ReassignableTopic::default().with_name(topic_name(name));
+        topic.with_partitions(partitions)
     });
     AlterPartitionReassignmentsRequest::default()
-        .with_topics(topics.collect())
+        .with_topics(topics)
         .with_timeout_ms(ADMIN_TIMEOUT_MS)
 }
 

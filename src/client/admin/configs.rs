@@ -99,12 +99,8 @@ impl Admin {
     ) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
         let request = requests::describe_configs(resource.kind(), [&*resource.name()], None);
         let (_, reply) = self.connect_for(resource)?.call(&request)?;
-        let mut configs = Vec::new();
-        let label = resource.label();
-        for one in reply.results {
-            self.check(one.error_code, one.error_message.as_deref(), &label)?;
-            configs.extend(one.configs);
-        }
+        self.connector.check_all(&reply, &resource.label())?;
+        let mut configs = Vec::from_iter(reply.results.into_iter().flat_map(|it| it.configs));
         configs.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(configs)
     }
@@ -135,11 +131,7 @@ impl Admin {
             .with_resources(vec![changed])
             .with_validate_only(validate_only);
         let (_, reply) = self.connect_for(resource)?.call(&request)?;
-        let label = resource.label();
-        for one in &reply.responses {
-            self.check(one.error_code, one.error_message.as_deref(), &label)?;
-        }
-        Ok(())
+        self.connector.check_all(&reply, &resource.label())
     }
 
     /// Connects to a broker that can serve `resource`. A broker serves only its own configs.

@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::partition_stats::log_dirs_request;
-use super::{ADMIN_TIMEOUT_MS, Admin, Partition, by_topic};
-use crate::{Client, Failure, NEWEST, shown, text};
+use super::{ADMIN_TIMEOUT_MS, Admin, Partition};
+use crate::requests::{by_topic, topic_name};
+use crate::{Client, Failure, NEWEST, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::{LOG_END_OFFSET, UNCLEAN_CANDIDATE};
 use thalweg_wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use thalweg_wire::messages::describe_topic_partitions_response as described;
 use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
-use thalweg_wire::messages::{
-    BrokerId, DescribeTopicPartitionsRequest, ElectLeadersRequest, TopicName,
-};
+use thalweg_wire::messages::{BrokerId, DescribeTopicPartitionsRequest, ElectLeadersRequest};
 
 /// `election_type` of ElectLeaders.
 const UNCLEAN: i8 = 1;
@@ -86,17 +85,16 @@ impl Offline {
 impl Admin {
     /// Sends ElectLeaders of type UNCLEAN, and sets the `outcome` of each partition.
     pub fn elect_unclean(&self, offline: &mut [Offline]) -> Result<(), Failure> {
-        let partitions = partitions_of(offline.iter());
-        let topics = by_topic(&partitions).map(|(name, partitions)| {
+        let topics = by_topic(partitions_of(offline.iter()), |name, partitions| {
             TopicPartitions::default()
-                .with_topic(name)
+                .with_topic(topic_name(&name))
                 .with_partitions(partitions)
         });
         let request = ElectLeadersRequest::default()
             .with_election_type(UNCLEAN)
-            .with_topic_partitions(Some(topics.collect()))
+            .with_topic_partitions(Some(topics))
             .with_timeout_ms(ADMIN_TIMEOUT_MS);
-        let reply = self.call_controller(&request, NEWEST, |reply| Some(reply.error_code))?;
+        let reply = self.call_controller(&request, NEWEST, |reply| reply.error_code)?;
         self.check(reply.error_code, None, "the election")?;
         let mut outcomes = BTreeMap::new();
         for topic in &reply.replica_election_results {
@@ -126,7 +124,7 @@ pub fn find_offline(
     only_index: Option<i32>,
 ) -> Result<Vec<Offline>, Failure> {
     let topics = only_topic.iter();
-    let topics = topics.map(|name| TopicRequest::default().with_name(TopicName(text(name))));
+    let topics = topics.map(|name| TopicRequest::default().with_name(topic_name(name)));
     let mut request = DescribeTopicPartitionsRequest::default()
         .with_topics(topics.collect())
         .with_response_partition_limit(PAGE_PARTITIONS);
@@ -185,6 +183,5 @@ fn read_log_ends(client: &mut Client, broker: i32, offline: &mut [Offline]) -> R
 }
 
 fn partitions_of<'a>(offline: impl Iterator<Item = &'a Offline>) -> Vec<Partition> {
-    let partitions = offline.map(|it| (TopicName(text(&it.topic)), it.partition));
-    partitions.collect()
+    offline.map(|it| (it.topic.clone(), it.partition)).collect()
 }

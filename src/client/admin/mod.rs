@@ -25,7 +25,6 @@ use crate::coordinator::KeyType;
 use crate::{Client, Cluster, Connector, Coordinator, Failure};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message as Request;
-use thalweg_wire::messages::TopicName;
 
 pub use topics::{TopicCounts, name_of};
 
@@ -33,7 +32,7 @@ pub use topics::{TopicCounts, name_of};
 pub const ADMIN_TIMEOUT_MS: i32 = 30_000;
 
 /// A topic name and partition index.
-pub type Partition = (TopicName, i32);
+pub type Partition = thalweg_wire::membership::PartitionOf;
 
 /// One identity on one cluster. It holds no connection: each operation opens those that it needs.
 #[derive(Clone, Debug)]
@@ -80,11 +79,11 @@ impl Admin {
         &self,
         request: &R,
         max_version: i16,
-        code_of: impl Fn(&R::Response) -> Option<i16>,
+        code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
         let mut client = self.connect()?;
         let (_, reply) = client.call_at_most(request, max_version)?;
-        if code_of(&reply) != Some(ErrorCode::NotController.code()) {
+        if code_of(&reply) != ErrorCode::NotController.code() {
             return Ok(reply);
         }
         let metadata = client.brokers()?;
@@ -97,10 +96,4 @@ impl Admin {
         let (_, reply) = controller.call_at_most(request, max_version)?;
         Ok(reply)
     }
-}
-
-/// Groups partitions for a request. Those of a topic must be adjacent.
-fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
-    let topics = partitions.chunk_by(|left, right| left.0 == right.0);
-    topics.map(|topic| (topic[0].0.clone(), topic.iter().map(|it| it.1).collect()))
 }

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Partition, by_topic};
-use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, address_of, requests};
+use super::{Partition, name_of};
+use crate::leaders::by_address;
+use crate::requests::{by_topic, topic_name};
+use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, requests, responses};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{BrokerId, DescribeLogDirsRequest, MetadataResponse};
+use thalweg_wire::messages::{DescribeLogDirsRequest, MetadataResponse};
 
 /// A frozen node accepts connections and stays in the metadata until it is fenced, so a new
 /// connection gets only this long, plus twice the time that the command has taken so far.
@@ -45,7 +47,7 @@ impl Logs {
 
     /// Returns a partition's start offset, end offset and size in bytes, where known.
     pub fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
-        let partition = (topic.name.clone().unwrap_or_default(), index);
+        let partition = (name_of(topic).unwrap_or_default().to_owned(), index);
         [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
     }
 }
@@ -63,7 +65,7 @@ impl LeaderClients {
         started: Instant,
     ) -> Self {
         let timeout = CONNECT_TIMEOUT + 2 * started.elapsed();
-        let mut led = by_leader(metadata);
+        let mut led = by_address(metadata);
         let mut leaders = Vec::new();
         for client in open.into_iter().filter(Client::is_open) {
             if let Some(partitions) = led.remove(client.address()) {
@@ -127,60 +129,29 @@ pub(super) fn try_call<R: Request>(
     result.ok().map(|(_, response)| response)
 }
 
-/// Groups the partitions that have a leader by its address. Those of a topic stay adjacent.
-pub(super) fn by_leader(metadata: &MetadataResponse) -> BTreeMap<String, Vec<Partition>> {
-    let brokers = metadata.brokers.iter();
-    let addresses = brokers.map(|it| (it.node_id, address_of(it.host.as_str(), it.port)));
-    let addresses: BTreeMap<BrokerId, String> = addresses.collect();
-    let mut led: BTreeMap<String, Vec<Partition>> = BTreeMap::new();
-    for topic in &metadata.topics {
-        let Some(name) = &topic.name else { continue };
-        for partition in &topic.partitions {
-            if let Some(address) = addresses.get(&partition.leader_id) {
-                let partitions = led.entry(address.clone()).or_default();
-                partitions.push((name.clone(), partition.partition_index));
-            }
-        }
-    }
-    led
-}
-
 fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -> Figures {
     let request =
         requests::list_offsets(partitions.iter().map(|it| (it.0.as_str(), it.1, timestamp)));
-    let mut offsets = Figures::new();
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
-    for topic in response.topics {
-        let partitions = topic.partitions.iter();
-        for it in partitions.filter(|it| it.error_code == 0 && it.offset >= 0) {
-            offsets.insert((topic.name.clone(), it.partition_index), it.offset);
-        }
-    }
-    offsets
+    let known = responses::offsets(&response).filter(|it| it.code == 0 && it.value >= 0);
+    Figures::from_iter(known.map(|it| ((it.topic.to_owned(), it.index), it.value)))
 }
 
 pub(crate) fn log_dirs_request(partitions: &[Partition]) -> DescribeLogDirsRequest {
-    let topics = by_topic(partitions).map(|(name, indexes)| {
+    let topics = by_topic(partitions.iter().cloned(), |name, indexes| {
         DescribableLogDirTopic::default()
-            .with_topic(name)
+            .with_topic(topic_name(&name))
             .with_partitions(indexes)
     });
-    DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
+    DescribeLogDirsRequest::default().with_topics(Some(topics))
 }
 
 /// Returns the bytes in the broker's replicas. This needs Describe on the cluster.
 fn replica_sizes(client: &mut Client, partitions: &[Partition]) -> Figures {
     let request = log_dirs_request(partitions);
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
-    let directories = response.results.into_iter().filter(|it| it.error_code == 0);
-    let mut sizes = Figures::new();
-    for topic in directories.flat_map(|directory| directory.topics) {
-        // A future replica is the incomplete copy of a move between directories (KIP-113).
-        for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-            sizes.insert((topic.name.clone(), it.partition_index), it.partition_size);
-        }
-    }
-    sizes
+    let sizes = responses::sizes(&response);
+    Figures::from_iter(sizes.map(|(topic, index, bytes)| ((topic.to_owned(), index), bytes)))
 }
 
 #[cfg(test)]
@@ -189,10 +160,10 @@ mod tests {
 
     use super::*;
     use crate::text;
-    use thalweg_wire::messages::TopicName;
     use thalweg_wire::messages::metadata_response::{
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
+    use thalweg_wire::messages::{BrokerId, TopicName};
 
     #[test]
     fn a_frozen_leader_is_left_out_long_before_a_request_would_time_out() {

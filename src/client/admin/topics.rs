@@ -7,10 +7,13 @@ use uuid::Uuid;
 
 use super::{ADMIN_TIMEOUT_MS, Admin};
 use crate::offsets::OffsetLookup;
-use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown, text};
+use crate::requests::topic_name;
+use crate::responses::{Entries, rows};
+use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown};
+use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{DeleteRecordsRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::{DeleteRecordsRequest, MetadataResponse};
 
 /// The last DeleteTopics version with `topic_names`; later versions use `topics`.
 const DELETE_BY_NAME: i16 = 5;
@@ -30,25 +33,13 @@ impl Admin {
         configs: &[(String, String)],
     ) -> Result<(), Failure> {
         let request = requests::create_topics([name], counts, configs);
-        let reply = self.call_controller(&request, NEWEST, |reply| {
-            reply.topics.first().map(|topic| topic.error_code)
-        })?;
-        for it in &reply.topics {
-            self.check(it.error_code, it.error_message.as_deref(), &shown(name))?;
-        }
-        Ok(())
+        self.change_topic(name, &request, NEWEST)
     }
 
     /// Raises the number of partitions to `count`.
     pub fn create_partitions(&self, name: &str, count: i32) -> Result<(), Failure> {
         let request = requests::create_partitions(&[(name, count)]);
-        let reply = self.call_controller(&request, NEWEST, |reply| {
-            reply.results.first().map(|result| result.error_code)
-        })?;
-        for it in &reply.results {
-            self.check(it.error_code, it.error_message.as_deref(), &shown(name))?;
-        }
-        Ok(())
+        self.change_topic(name, &request, NEWEST)
     }
 
     /// Deletes the records that are committed at the time of the call, and returns each partition's
@@ -83,9 +74,9 @@ impl Admin {
                 let Some((_, reply)) = round.note(result)? else {
                     continue;
                 };
-                for it in reply.topics.iter().flat_map(|topic| &topic.partitions) {
-                    if round.note_code(self.connector(), it.error_code, &shown(name))? {
-                        starts.insert(it.partition_index, it.low_watermark);
+                for it in rows!(reply.topics, name, |it| it.low_watermark) {
+                    if round.note_code(self.connector(), it.code, &shown(name))? {
+                        starts.insert(it.index, it.value);
                     }
                 }
             }
@@ -97,13 +88,17 @@ impl Admin {
 
     pub fn delete_topic(&self, name: &str) -> Result<(), Failure> {
         let request = requests::delete_topics([name]);
-        let reply = self.call_controller(&request, DELETE_BY_NAME, |reply| {
-            reply.responses.first().map(|result| result.error_code)
-        })?;
-        for it in &reply.responses {
-            self.check(it.error_code, it.error_message.as_deref(), &shown(name))?;
-        }
-        Ok(())
+        self.change_topic(name, &request, DELETE_BY_NAME)
+    }
+
+    fn change_topic<R: Request<Response: Entries>>(
+        &self,
+        name: &str,
+        request: &R,
+        max_version: i16,
+    ) -> Result<(), Failure> {
+        let reply = self.call_controller(request, max_version, Entries::first_error)?;
+        self.connector.check_all(&reply, &shown(name))
     }
 }
 
@@ -162,7 +157,7 @@ pub fn delete_records_request(
             .with_offset(below(*index))
     });
     let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(text(name)))
+        .with_name(topic_name(name))
         .with_partitions(partitions.collect());
     DeleteRecordsRequest::default()
         .with_topics(vec![topic])

@@ -1,22 +1,29 @@
 //! The requests to group coordinators.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use super::admin::{Configs, describe_keys};
 use super::network::{Channel, Peer};
 use super::partitions::{Results, for_each};
 use super::routing::{Client, Topology};
-use super::tasks::{Context, check_code, copy_of, is_unsupported, join_all};
-use crate::{address_of, requests, text};
+use super::tasks::{Context, check_all, check_code, copy_of, is_unsupported, join_all, rejection};
+use crate::coordinator::{FIND_VERSION_MAX, KeyType, Lookup};
+use crate::responses::{self, FetchedOffsets, first_error, rows};
+use crate::{requests, text};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::{
-    DescribeGroupsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
+    DescribeGroupsRequest, GroupId, IncrementalAlterConfigsRequest, ListGroupsRequest,
+    OffsetFetchRequest,
 };
+
+pub use crate::responses::{Committed, Offsets};
 
 /// The most groups whose offsets are read in one request.
 const GROUPS_PER_REQUEST: usize = 50;
+/// The resource type of a group in the requests for configs.
+const GROUP_RESOURCE: i8 = 32;
 /// The first version of ListGroups that has the groups' states (KIP-518).
 const STATES_SINCE: i16 = 4;
 /// The first version of OffsetFetch that can wait for transactions (KIP-447).
@@ -39,16 +46,6 @@ pub struct Listing {
     /// Why the list may lack groups.
     pub failure: Option<Failure>,
 }
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
-    pub offset: i64,
-    pub leader_epoch: i32,
-    pub metadata: String,
-}
-
-/// A group's offsets, by topic and partition.
-pub type Offsets = BTreeMap<(Arc<str>, i32), Committed>;
 
 impl Listing {
     /// Lists the groups of all brokers.
@@ -107,8 +104,33 @@ impl Group {
         }
     }
 
+    /// Returns the values of some of the group's configs.
+    pub async fn configs(&self, context: &Context<'_>, keys: &[&str]) -> Result<Configs, Failure> {
+        let resource = (GROUP_RESOURCE, &*self.name);
+        describe_keys(context, &self.coordinator, resource, keys).await
+    }
+
+    pub async fn set_configs(&self, context: &Context<'_>, set: &Configs) -> Result<(), Failure> {
+        let resource = requests::alteration(GROUP_RESOURCE, &self.name, set, &[]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let response = context.call(&self.coordinator, 0..=1, request).await?;
+        let name = Quoted(&self.name);
+        let side = self.coordinator.side;
+        let what = format_args!("changing the configs of the group {name} on {side}");
+        check_all(&response, what)
+    }
+
     fn id(&self) -> GroupId {
         GroupId(text(&self.name))
+    }
+
+    /// Returns the offsets in a response. A group that does not exist has none.
+    fn offsets(&self, fetched: FetchedOffsets<'_>) -> Result<Offsets, Failure> {
+        match fetched {
+            Err((code, None)) if code == ErrorCode::GroupIdNotFound.code() => Ok(Offsets::new()),
+            Err((code, _)) => self.check(code, "reading").map(|()| Offsets::new()),
+            Ok(offsets) => Ok(offsets),
+        }
     }
 
     fn check(&self, code: i16, action: &str) -> Result<(), Failure> {
@@ -160,54 +182,23 @@ pub async fn list_groups(context: &Context<'_>, peer: Peer) -> Result<Vec<Group>
 
 /// Finds a group's coordinator. This creates `__consumer_offsets` if the cluster lacks it.
 pub async fn coordinator_of(client: &mut Client<'_>, group: &str) -> Result<Peer, Failure> {
-    let request = FindCoordinatorRequest::default().with_key(text(group));
-    let (side, found) = (client.side, client.call(1..=3, request).await?);
-    let what = format_args!("finding the coordinator of {} on {side}", Quoted(group));
-    let checked = check_code(found.error_code, found.error_message.as_deref(), what);
-    checked.inspect_err(|_| client.switch_broker())?;
-    Ok(Peer {
-        side,
-        address: address_of(&found.host, found.port),
-        broker: found.node_id.0,
-        channel: Channel::Admin,
-    })
-}
-
-/// One partition of a response: its topic and index, its error code, and its offset.
-type Row<'a> = (&'a str, i32, i16, Committed);
-
-/// Returns the rows of an OffsetFetch response, whose types differ between its versions.
-macro_rules! rows_of {
-    ($response:expr) => {
-        $response.topics.iter().flat_map(|topic| {
-            let name = topic.name.as_str();
-            topic.partitions.iter().map(move |it| {
-                let committed = Committed {
-                    offset: it.committed_offset,
-                    leader_epoch: it.committed_leader_epoch,
-                    metadata: it.metadata.as_deref().unwrap_or_default().to_owned(),
-                };
-                (name, it.partition_index, it.error_code, committed)
-            })
-        })
-    };
-}
-
-fn collect<'a>(
-    group: &Group,
-    code: i16,
-    rows: impl Iterator<Item = Row<'a>>,
-) -> Result<Offsets, Failure> {
-    let mut offsets = Offsets::new();
-    if code == ErrorCode::GroupIdNotFound.code() {
-        return Ok(offsets);
+    let side = client.side;
+    let request = Lookup::request(KeyType::Group, group);
+    let response = client.call(1..=FIND_VERSION_MAX, request).await?;
+    let broker = response.node_id.0;
+    match Lookup::of(response) {
+        Lookup::Found(address) => Ok(Peer {
+            side,
+            address,
+            broker,
+            channel: Channel::Admin,
+        }),
+        Lookup::Rejected(code, message) => {
+            client.switch_broker();
+            let what = format_args!("finding the coordinator of {} on {side}", Quoted(group));
+            Err(rejection(code, message.as_deref(), what))
+        }
     }
-    group.check(code, "reading")?;
-    for (topic, index, code, committed) in rows {
-        group.check(code, "reading")?;
-        offsets.extend((committed.offset >= 0).then(|| ((topic.into(), index), committed)));
-    }
-    Ok(offsets)
 }
 
 /// Returns the committed offsets of groups that have one coordinator. With `is_settled`, a group
@@ -247,7 +238,7 @@ async fn fetch_together(
             .iter()
             .find(|it| it.group_id.as_str() == group.name);
         let found = found.ok_or_else(|| Failure::try_again("the response lacks a group"))?;
-        collect(group, found.error_code, rows_of!(found))
+        group.offsets(responses::committed_of(found))
     });
     Ok(results.collect())
 }
@@ -265,7 +256,7 @@ async fn fetch_one(
         .call_by(&group.coordinator, 5..=7, build)
         .await?
         .response;
-    collect(group, response.error_code, rows_of!(response))
+    group.offsets(responses::committed(&response))
 }
 
 async fn fetch_start_offsets(context: &Context<'_>, group: &Group) -> Result<Offsets, Failure> {
@@ -273,18 +264,7 @@ async fn fetch_start_offsets(context: &Context<'_>, group: &Group) -> Result<Off
     let response = context.call(&group.coordinator, 0..=1, request).await?;
     let omitted = || Failure::try_again("the response lacks a group");
     let found = response.groups.first().ok_or_else(omitted)?;
-    let rows = found.topics.iter().flat_map(|topic| {
-        let name = topic.topic_name.as_str();
-        topic.partitions.iter().map(move |it| {
-            let committed = Committed {
-                offset: it.start_offset,
-                leader_epoch: -1,
-                metadata: String::new(),
-            };
-            (name, it.partition_index, it.error_code, committed)
-        })
-    });
-    collect(group, found.error_code, rows)
+    group.offsets(responses::start_offsets(found))
 }
 
 /// Commits offsets for a group without members. They get no leader epoch, because the epochs of two
@@ -302,12 +282,11 @@ pub async fn commit(
         let request = requests::alter_share_offsets(group.id(), starts);
         let response = context.call(&group.coordinator, 0..=0, request).await?;
         group.check(response.error_code, "committing")?;
-        let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
-        return partitions.try_for_each(|it| group.check(it.error_code, "committing"));
+        let codes = rows!(response.responses, topic_name, |it| ()).map(|it| it.code);
+        return group.check(first_error(codes), "committing");
     }
     let entries = entries.map(|(at, it)| (at, it.offset, it.metadata.as_str()));
     let request = requests::commit(group.id(), entries);
     let response = context.call(&group.coordinator, 5..=8, request).await?;
-    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    partitions.try_for_each(|it| group.check(it.error_code, "committing"))
+    group.check(responses::commit_error(&response), "committing")
 }

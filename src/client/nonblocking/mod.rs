@@ -1,8 +1,10 @@
 //! The client as futures over a `Network`, which `Driver` and the simulator implement.
 //!
 //! `tasks` has calls and retries, `routing` the metadata, `partitions` and `batches` the requests
-//! to leaders, and `groups` those to coordinators.
+//! to leaders, `groups` those to coordinators, and `admin` and `access` those to any broker.
 
+pub mod access;
+pub mod admin;
 pub mod batches;
 mod driver;
 pub mod groups;

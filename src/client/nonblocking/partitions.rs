@@ -10,7 +10,9 @@ use super::network::{Channel, Peer};
 use super::routing::Route;
 use super::tasks::{Context, check_code, copy_of, join_all, millis};
 use crate::admin::partition_stats::log_dirs_request;
-use crate::{EARLIEST, LATEST, requests, text};
+use crate::producer::ACKS_ALL;
+use crate::requests::{self, by_topic, topic_name};
+use crate::{EARLIEST, LATEST, responses};
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
@@ -18,10 +20,7 @@ use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg_wire::messages::{
-    FetchRequest, FetchResponse, OffsetForLeaderEpochRequest, ProduceRequest, TopicName,
-};
+use thalweg_wire::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochRequest};
 use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
 
 /// The first version of Fetch that names topics by id (KIP-516).
@@ -79,14 +78,9 @@ pub enum Appended {
     Refused(String),
 }
 
-/// Groups consecutive partitions of the same topic, which keeps their order.
-fn by_topic<T>(items: &[(Route, T)]) -> impl Iterator<Item = (&Route, &[(Route, T)])> {
-    let chunks = items.chunk_by(|left, right| left.0.topic == right.0.topic);
-    chunks.map(|chunk| (&chunk[0].0, chunk))
-}
-
-fn name_of(route: &Route) -> TopicName {
-    TopicName(text(&route.topic))
+/// Returns what `requests::produce` needs of a partition's batches.
+fn batches_for<'a>(route: &'a Route, batches: &Bytes) -> ((&'a str, Uuid), i32, Bytes) {
+    ((&route.topic, route.topic_id), route.index, batches.clone())
 }
 
 fn omitted(route: &Route) -> Failure {
@@ -156,15 +150,9 @@ pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound)
         // Version 4 has leader epochs. Every Kafka from 2.2 on offers version 5, with which a new
         // leader reports no offset rather than an outdated one (KIP-207).
         let response = context.call(peer, 4..=7, request).await?;
-        let mut rows = Rows::new();
-        for topic in &response.topics {
-            for it in &topic.partitions {
-                if it.error_code != 0 || it.offset >= 0 || timestamp >= 0 {
-                    let key = (topic.name.as_str(), it.partition_index);
-                    rows.insert(key, (it.error_code, it.offset));
-                }
-            }
-        }
+        let listed = responses::offsets(&response);
+        let listed = listed.filter(|it| it.code != 0 || it.value >= 0 || timestamp >= 0);
+        let rows = Rows::from_iter(listed.map(|it| ((it.topic, it.index), (it.code, it.value))));
         Ok(in_order(items, &rows, "listing the offsets"))
     };
     to_leaders(context, &items, send).await
@@ -189,17 +177,14 @@ pub async fn offset_of(context: &Context<'_>, route: &Route, bound: Bound) -> Re
 
 /// Returns the size of a partition on its leader.
 pub async fn partition_size(context: &Context<'_>, route: &Route) -> Result<i64, Failure> {
-    let request = log_dirs_request(&[(name_of(route), route.index)]);
+    let request = log_dirs_request(&[(route.topic.to_string(), route.index)]);
     let response = context.call(&route.peer, 1..=4, request).await?;
     check_code(
         response.error_code,
         None,
         format_args!("reading the size of {route}"),
     )?;
-    let topics = response.results.iter().flat_map(|it| &it.topics);
-    let sizes = topics
-        .flat_map(|it| &it.partitions)
-        .map(|it| it.partition_size);
+    let sizes = responses::sizes(&response).map(|(_, _, bytes)| bytes);
     sizes.max().ok_or_else(|| omitted(route))
 }
 
@@ -212,14 +197,14 @@ pub async fn epoch_ends(context: &Context<'_>, items: &[(Route, i32)]) -> Result
                 .with_current_leader_epoch(route.leader_epoch)
                 .with_leader_epoch(*epoch)
         };
-        let topics = by_topic(items).map(|(route, items)| {
-            OffsetForLeaderTopic::default()
-                .with_topic(name_of(route))
-                .with_partitions(items.iter().map(partition).collect())
+        let partitions = items.iter().map(|it| (&it.0.topic, partition(it)));
+        let topics = by_topic(partitions, |name, partitions| {
+            let topic = OffsetForLeaderTopic::default().with_topic(topic_name(name));
+            topic.with_partitions(partitions)
         });
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id((-1).into())
-            .with_topics(topics.collect());
+            .with_topics(topics);
         let response = context.call(peer, 3..=4, request).await?;
         let mut rows = Rows::new();
         for topic in &response.topics {
@@ -243,24 +228,23 @@ pub async fn fetch(
     items: &[(Route, i64)],
     limits: FetchLimits,
 ) -> Result<Results<Fetched>, Failure> {
-    let partition = |(route, offset): &(Route, i64)| {
-        FetchPartition::default()
+    let partitions = items.iter().map(|(route, offset)| {
+        let partition = FetchPartition::default()
             .with_partition(route.index)
             .with_current_leader_epoch(route.leader_epoch)
             .with_fetch_offset(*offset)
-            .with_partition_max_bytes(limits.partition_bytes as i32)
-    };
-    let topics = by_topic(items).map(|(route, items)| {
-        FetchTopic::default()
-            .with_topic(name_of(route))
-            .with_topic_id(route.topic_id)
-            .with_partitions(items.iter().map(partition).collect())
+            .with_partition_max_bytes(limits.partition_bytes as i32);
+        ((&route.topic, route.topic_id), partition)
+    });
+    let topics = by_topic(partitions, |(name, id), partitions| {
+        let topic = FetchTopic::default().with_topic(topic_name(name));
+        topic.with_topic_id(id).with_partitions(partitions)
     });
     let request = FetchRequest::default()
         .with_max_wait_ms(millis(limits.wait) as i32)
         .with_min_bytes(1)
         .with_max_bytes(limits.bytes as i32)
-        .with_topics(topics.collect());
+        .with_topics(topics);
     let has_ids = items.iter().all(|(route, _)| !route.topic_id.is_nil());
     // Version 10 has zstd. From version 11 on, a leader may name a follower to read from instead,
     // but only to a client with a rack.
@@ -319,21 +303,13 @@ pub async fn append(
     channel: Channel,
     items: &[(Route, (MirrorAppend, Bytes))],
 ) -> Result<Results<Appended>, Failure> {
-    let partition = |(route, (append, batches)): &(Route, (MirrorAppend, Bytes))| {
-        PartitionProduceData::default()
-            .with_index(route.index)
-            .with_records(Some(batches.clone()))
-            .with_unknown_tagged_field(MIRROR_APPEND, append.encode())
-    };
-    let topics = by_topic(items).map(|(route, items)| {
-        TopicProduceData::default()
-            .with_topic_id(route.topic_id)
-            .with_partition_data(items.iter().map(partition).collect())
-    });
-    let request = ProduceRequest::default()
-        .with_acks(MIRROR_ACKS)
-        .with_timeout_ms(context.broker_timeout_ms())
-        .with_topic_data(topics.collect());
+    let batches = items.iter().map(|(route, (_, it))| batches_for(route, it));
+    let mut request = requests::produce(batches, MIRROR_ACKS, context.broker_timeout_ms());
+    let topics = request.topic_data.iter_mut();
+    for (partition, (_, (append, _))) in topics.flat_map(|it| &mut it.partition_data).zip(items) {
+        let tags = &mut partition.unknown_tagged_fields;
+        tags.insert(MIRROR_APPEND, append.encode());
+    }
     let peer = on_channel(&items[0].0, channel);
     let response = context.call(&peer, 13..=13, request).await?;
     let mut found = HashMap::new();
@@ -381,20 +357,8 @@ pub async fn check_mirroring(context: &Context<'_>, target: &Route) -> Result<()
 /// There is none if the leader no longer knows the batch's producer.
 pub async fn produce(context: &Context<'_>, items: &[(Route, Bytes)]) -> Results<Option<i64>> {
     let send = async |peer: &Peer, items: &[(Route, Bytes)]| {
-        let partition = |(route, batch): &(Route, Bytes)| {
-            PartitionProduceData::default()
-                .with_index(route.index)
-                .with_records(Some(batch.clone()))
-        };
-        let topics = by_topic(items).map(|(route, items)| {
-            TopicProduceData::default()
-                .with_name(name_of(route))
-                .with_partition_data(items.iter().map(partition).collect())
-        });
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(context.broker_timeout_ms())
-            .with_topic_data(topics.collect());
+        let batches = items.iter().map(|(route, it)| batches_for(route, it));
+        let request = requests::produce(batches, ACKS_ALL, context.broker_timeout_ms());
         let response = context.call(peer, 7..=11, request).await?;
         let results = items.iter().map(|(route, _)| {
             let topics = response

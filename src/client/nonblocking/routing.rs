@@ -8,11 +8,14 @@ use uuid::Uuid;
 
 use super::network::{Channel, Peer, Side};
 use super::tasks::{Context, check_code};
-use crate::{address_of, metadata_request};
+use crate::leaders::addresses;
+use crate::metadata_request;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
+
+pub use crate::leaders::Topic;
 
 /// Sends requests that any broker of a cluster can answer. It keeps to one broker until that fails,
 /// so that consecutive responses come from the same metadata.
@@ -33,22 +36,6 @@ pub struct Topology {
     pub cluster_id: String,
     pub brokers: BTreeMap<i32, String>,
     pub topics: BTreeMap<Arc<str>, Topic>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Topic {
-    /// Nil before Kafka 2.8.
-    pub id: Uuid,
-    pub error_code: i16,
-    /// The leader of each partition.
-    pub leaders: Vec<Leader>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
-    /// The broker id, or -1 without a leader.
-    pub broker: i32,
-    pub epoch: i32,
 }
 
 /// A partition and its leader, which is all that a request for it needs.
@@ -164,29 +151,14 @@ impl<'a> Client<'a> {
 
 impl Topology {
     fn of(side: Side, response: &MetadataResponse) -> Self {
-        let brokers = response.brokers.iter();
-        let brokers = brokers.map(|it| (it.node_id.0, address_of(&it.host, it.port)));
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
         let topics = response.topics.iter().filter(|it| it.error_code != unknown);
-        let topics = topics.filter_map(|topic| {
-            let mut leaders = vec![Leader::NONE; topic.partitions.len()];
-            for partition in &topic.partitions {
-                let index = usize::try_from(partition.partition_index).ok();
-                if let Some(leader) = index.and_then(|it| leaders.get_mut(it)) {
-                    (leader.broker, leader.epoch) = (partition.leader_id.0, partition.leader_epoch);
-                }
-            }
-            let described = Topic {
-                id: topic.topic_id,
-                error_code: topic.error_code,
-                leaders,
-            };
-            Some((Arc::from(topic.name.as_ref()?.as_str()), described))
-        });
+        let topics =
+            topics.filter_map(|it| Some((it.name.as_ref()?.as_str().into(), Topic::of(it))));
         Self {
             side,
             cluster_id: response.cluster_id.as_deref().unwrap_or("").to_owned(),
-            brokers: brokers.collect(),
+            brokers: addresses(response),
             topics: topics.collect(),
         }
     }
@@ -196,6 +168,18 @@ impl Topology {
         let side = self.side;
         let missing = || Failure::failed(format!("{side} has no topic {name}"));
         let topic = self.topics.get(name).ok_or_else(missing)?;
+        if topic.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Err(Failure::failed(format!(
+                "topics may be hidden among {name}, because the mirror's user cannot list the ACLs \
+                 of {side}; allow Describe on the cluster, or give --topics a list of names"
+            )));
+        }
+        if topic.is_hidden() && name.ends_with('*') {
+            return Err(Failure::failed(format!(
+                "the ACLs of {side} may hide topics among {name} (TOPIC_AUTHORIZATION_FAILED); \
+                 allow Read and DescribeConfigs on all of them, or select fewer with --topics"
+            )));
+        }
         if topic.is_hidden() {
             return Err(Failure::failed(format!(
                 "an ACL of {side} hides {name} (TOPIC_AUTHORIZATION_FAILED); allow Read and \
@@ -221,7 +205,7 @@ impl Topology {
 
     pub fn route(&self, name: &str, index: i32) -> Result<Route, Failure> {
         let found = self.topics.get_key_value(name).and_then(|(name, topic)| {
-            let leader = topic.leaders.get(usize::try_from(index).ok()?)?;
+            let leader = topic.leader(index)?;
             Some(Route {
                 topic: name.clone(),
                 topic_id: topic.id,
@@ -253,24 +237,6 @@ impl Topology {
             false => Ok(()),
         }
     }
-}
-
-impl Topic {
-    /// Returns whether the user may not describe the topic, which need not exist.
-    pub fn is_hidden(&self) -> bool {
-        self.error_code == ErrorCode::TopicAuthorizationFailed.code()
-    }
-
-    pub fn partition_count(&self) -> i32 {
-        self.leaders.len() as i32
-    }
-}
-
-impl Leader {
-    const NONE: Self = Self {
-        broker: -1,
-        epoch: -1,
-    };
 }
 
 impl std::fmt::Display for Route {

@@ -5,9 +5,12 @@ use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use super::Timing;
-use super::network::{Call, CallError, CallId, Network, Notice, Peer, Reply};
+use super::network::{Call, CallError, CallId, Network, Notice, Peer, Reply, time_left};
+use crate::Retry;
+use crate::responses::Entries;
 use thalweg_base::failure::{Failure, UNAVAILABLE};
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::client::{self, Message};
@@ -157,17 +160,24 @@ impl Context<'_> {
         deadline: Ticks,
         mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let mut report_at = self.now() + Span(self.timing.retry.0 * 4);
+        let started = self.now();
+        let retry = Retry {
+            backoff: Duration::from_nanos(self.timing.retry.0),
+            timeout: Duration::from_nanos(time_left(started, deadline).0),
+        };
+        let mut report_at = started + Span(self.timing.retry.0 * 4);
         loop {
-            let failure = match attempt().await {
-                Err(failure) if failure.is_retriable() && self.now() < deadline => failure,
-                result => return result,
+            let result = attempt().await;
+            let pause = retry.pause_after(Duration::from_nanos(self.now().since(started).0));
+            let failure = result.as_ref().err().filter(|it| it.is_retriable());
+            let Some((failure, pause)) = failure.zip(pause) else {
+                return result;
             };
             if self.now() >= report_at {
                 self.info(format!("waiting: {}", failure.message));
                 report_at = self.now() + self.timing.stale;
             }
-            self.sleep(self.timing.retry).await;
+            self.sleep(Span(pause.as_nanos() as u64)).await;
         }
     }
 }
@@ -278,9 +288,13 @@ pub fn check_code(
     message: Option<&str>,
     what: impl std::fmt::Display,
 ) -> Result<(), Failure> {
-    if code == 0 {
-        return Ok(());
+    match code {
+        0 => Ok(()),
+        _ => Err(rejection(code, message, what)),
     }
+}
+
+pub(super) fn rejection(code: i16, message: Option<&str>, what: impl std::fmt::Display) -> Failure {
     let known = ErrorCode::from_i16(code);
     let name = known.map_or(format!("error {code}"), |it| it.name().to_owned());
     let detail = message.filter(|it| !it.is_empty());
@@ -292,10 +306,17 @@ pub fn check_code(
         needs.unwrap_or_default()
     );
     let is_transient = |it: ErrorCode| it.is_retriable() || it == ErrorCode::BrokerNotAvailable;
-    Err(match known.is_some_and(is_transient) {
-        true => Failure::try_again(message),
-        false => Failure::failed(message),
-    })
+    if known.is_some_and(is_transient) {
+        Failure::try_again(message)
+    } else {
+        Failure::failed(message)
+    }
+}
+
+/// Like `check_code`, for each entry of a response.
+pub fn check_all(response: &impl Entries, what: impl std::fmt::Display) -> Result<(), Failure> {
+    let mut outcomes = response.outcomes();
+    outcomes.try_for_each(|it| check_code(it.code, it.message, &what))
 }
 
 /// Returns the permissions that the mirror needs on the kind of resource that an error denies.

@@ -63,9 +63,8 @@ pub async fn compare_access(
     topics: &[Arc<str>],
     verdict: &mut Verdict,
 ) -> Result<(), Failure> {
-    let context = clusters.context;
-    let source = context
-        .retry(async || describe(&mut clusters.source, kind).await)
+    let source = clusters
+        .retry(async |it| describe(&mut it.source, kind).await)
         .await?;
     let mut source = source.unwrap_or_default();
     let created = created_for(
@@ -83,8 +82,8 @@ pub async fn compare_access(
     if source.is_empty() && created.is_empty() {
         return Ok(());
     }
-    let target = context
-        .retry(async || describe(&mut clusters.target, kind).await)
+    let target = clusters
+        .retry(async |it| describe(&mut it.target, kind).await)
         .await?;
     let Some(target) = target else {
         verdict.differences.push(no_authorizer());

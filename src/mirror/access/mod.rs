@@ -17,6 +17,7 @@ use crate::topics::Round;
 use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
+use thalweg_client::nonblocking::access::Entity;
 
 pub use compare::{check_access_copied, compare_access};
 pub use requests::{describe, set};
@@ -26,11 +27,7 @@ pub use requests::{describe, set};
 #[serde(rename_all = "snake_case")]
 pub enum Grant {
     Acl(Acl),
-    Quota {
-        /// The type and name of each part of the entity. No name stands for the default.
-        entity: Vec<(String, Option<String>)>,
-        key: String,
-    },
+    Quota { entity: Entity, key: String },
 }
 
 /// Grants with their values. That of an ACL is 0.

@@ -23,6 +23,19 @@ pub struct Scope {
     pub retained_ms: Option<i64>,
 }
 
+impl Scope {
+    /// Returns the scope for the keys of a compacted partition that is being copied.
+    pub fn of_keys(end: i64, rate: Option<u64>) -> Self {
+        Self {
+            end,
+            is_compacted: true,
+            is_growing: true,
+            rate,
+            retained_ms: None,
+        }
+    }
+}
+
 /// Compares all records of a partition, in several passes if it has many keys.
 pub async fn compare_all(
     context: Context<'_>,

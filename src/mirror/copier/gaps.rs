@@ -79,13 +79,7 @@ impl Copier {
             Some(GapCheck {
                 key: *key,
                 pair: partition.pair.clone().filter(|_| is_due)?,
-                scope: Scope {
-                    end: checkpoint.offset,
-                    is_compacted: true,
-                    is_growing: true,
-                    rate: self.rate,
-                    retained_ms: None,
-                },
+                scope: Scope::of_keys(checkpoint.offset, self.rate),
                 gaps: partition.gaps,
             })
         })

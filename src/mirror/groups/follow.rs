@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::share_configs::copy_share_configs;
 use super::{
     Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups,
 };
@@ -20,6 +19,9 @@ use thalweg_base::{Quoted, Span, Ticks};
 /// After this many rounds an unchanged group is compared with the target again, where its offsets
 /// may have expired.
 const RECHECK_ROUNDS: u64 = 60;
+/// The configs that decide which records a share group gets (KIP-932). With the defaults, it would
+/// skip the records of a partition in which it has no start offset yet, and would get aborted ones.
+const SHARE_CONFIGS: [&str; 2] = ["share.auto.offset.reset", "share.isolation.level"];
 
 /// How far a partition is known to equal the source.
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +100,25 @@ pub fn further<'a>(
 ) -> impl Iterator<Item = (&'a (Arc<str>, i32), i64)> {
     let offsets = offsets.iter().map(|(key, it)| (key, it.offset));
     offsets.filter(|(key, offset)| others.get(key).is_some_and(|it| it.offset < *offset))
+}
+
+/// Gives `to` the configs of `from`, if that is a share group. For a consumer group these are
+/// settings of its clients, which move with them.
+pub async fn copy_share_configs(
+    context: &Context<'_>,
+    from: &Group,
+    to: &Group,
+) -> Result<(), Failure> {
+    if !from.is_share_group {
+        return Ok(());
+    }
+    let mut changed = from.configs(context, &SHARE_CONFIGS).await?;
+    let present = to.configs(context, &SHARE_CONFIGS).await?;
+    changed.retain(|key, value| present.get(key) != Some(value));
+    if changed.is_empty() {
+        return Ok(());
+    }
+    to.set_configs(context, &changed).await
 }
 
 impl<'a> GroupSync<'a> {

@@ -3,9 +3,7 @@
 
 mod compare;
 mod follow;
-mod share_configs;
 
 pub use compare::{ByGroup, compare_groups, offsets_by_group};
-pub use follow::{GroupSync, Limit, Limits, further, may_be_used};
-pub use share_configs::copy_share_configs;
+pub use follow::{GroupSync, Limit, Limits, copy_share_configs, further, may_be_used};
 pub use thalweg_client::nonblocking::groups::*;

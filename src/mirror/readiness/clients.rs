@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::{About, Readiness, Severity, topic};
 use crate::batches::Reader;
-use crate::configs::of_broker;
 use crate::copies::{Clusters, Situation};
 use crate::groups::{ByGroup, offsets_by_group};
 use crate::partitions::{Bound, list_offsets, offset_of};
@@ -49,7 +48,10 @@ impl Readiness<'_> {
         let mut complete = names.to_vec();
         complete.retain(|it| self.found.worst(it).is_none());
         self.assess_transactions(target, &complete).await;
-        let limits = of_broker(&clusters.target, target, &[METADATA_LIMIT]).await;
+        let limits = clusters
+            .target
+            .broker_configs(target, &[METADATA_LIMIT])
+            .await;
         let bytes_max = limits.get(METADATA_LIMIT).and_then(|it| it.parse().ok());
         self.assess_offsets(situation, &groups[0], &ends, bytes_max);
         for name in names {

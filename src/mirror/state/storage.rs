@@ -22,8 +22,6 @@ const WRITE_ATTEMPTS: usize = 20;
 /// The pause after which a reader starts over, because it may have missed a tombstone.
 const RELOAD_AFTER: Span = Span::seconds(3600);
 
-const STORING: &str = "storing the mirror's state";
-
 impl State {
     /// Reads the whole state of a cluster. It is empty if no mirror has ever run.
     pub async fn read(client: &mut Client<'_>, parts: Parts) -> Result<Self, Failure> {
@@ -97,26 +95,19 @@ impl State {
             changes.iter().all(|it| it.partition() == 0),
             "checkpoints are stored by `save`"
         );
-        let (context, mut rest) = (client.context, &changes[..]);
-        while !rest.is_empty() {
-            let route = client
-                .topology_of(&[STATE_TOPIC])
-                .await?
-                .route(STATE_TOPIC, 0);
-            let written = async { self.write_batch(context, &route?, rest).await };
-            let written = written.await.inspect_err(|_| client.switch_broker());
-            rest = &rest[written.map_err(|it| about(STORING, it))?..];
-        }
-        Ok(())
+        let append = async |context: Context<'_>, route: &Route, rest: &mut Vec<Change>| {
+            self.write_batch(context, route, rest).await
+        };
+        in_batches(client, 0, changes, append).await
     }
 
-    /// Appends the first changes directly after the records that were read. Returns their number.
+    /// Appends the first changes directly after the records that were read, and removes them.
     async fn write_batch(
         &mut self,
         context: Context<'_>,
         route: &Route,
-        changes: &[Change],
-    ) -> Result<usize, Failure> {
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Failure> {
         let (batch, count) = first_batch(changes, context.net.wall_ms());
         let mut is_outdated = route.topic_id != self.topic_id;
         for _ in 0..WRITE_ATTEMPTS {
@@ -125,12 +116,12 @@ impl State {
             }
             match append_at(&context, route, self.offsets[0], &batch).await? {
                 Ok(end) => {
-                    for Change { key, value } in &changes[..count] {
-                        let applied = self.apply(key.clone(), value.as_deref());
+                    for Change { key, value } in changes.drain(..count) {
+                        let applied = self.apply(key, value.as_deref());
                         applied.expect("a value has the type of its key");
                     }
                     self.offsets[0] = end;
-                    return Ok(count);
+                    return Ok(());
                 }
                 // The state topic has lost records, so it must be read again.
                 Err(end) if end < self.offsets[0] => {
@@ -154,15 +145,11 @@ impl State {
         changes: &[Change],
     ) -> Result<(), Failure> {
         let is_checkpoint = |it: &Change| it.partition() == CHECKPOINT_PARTITION;
-        let (mut checkpoints, others): (Vec<_>, Vec<_>) =
-            changes.iter().cloned().partition(is_checkpoint);
-        while !checkpoints.is_empty() {
-            let (context, topology) = (client.context, client.topology_of(&[STATE_TOPIC]).await?);
-            let route = topology.route(STATE_TOPIC, CHECKPOINT_PARTITION);
-            let saved = async { self.save_batch(context, &route?, &mut checkpoints).await };
-            let saved = saved.await.inspect_err(|_| client.switch_broker());
-            saved.map_err(|it| about(STORING, it))?;
-        }
+        let (checkpoints, others): (_, Vec<_>) = changes.iter().cloned().partition(is_checkpoint);
+        let append = async |context: Context<'_>, route: &Route, rest: &mut Vec<Change>| {
+            self.save_batch(context, route, rest).await
+        };
+        in_batches(client, CHECKPOINT_PARTITION, checkpoints, append).await?;
         write(client, &others).await
     }
 
@@ -249,21 +236,32 @@ pub async fn create(client: &mut Client<'_>) -> Result<(), Failure> {
 
 /// Stores changes whatever their keys had, in their order within each partition.
 pub async fn write(client: &mut Client<'_>, changes: &[Change]) -> Result<(), Failure> {
-    if changes.is_empty() {
-        return Ok(());
-    }
-    let topology = client.topology_of(&[STATE_TOPIC]).await?;
     for index in [CHECKPOINT_PARTITION, 0] {
         let of_partition = changes.iter().filter(|it| it.partition() == index);
-        let of_partition = Vec::from_iter(of_partition.cloned());
-        let (mut rest, mut end) = (&of_partition[..], 0);
-        while !rest.is_empty() {
-            let (context, route) = (client.context, topology.route(STATE_TOPIC, index));
-            let (batch, count) = first_batch(rest, context.net.wall_ms());
-            let appended = async { append_at_end(&context, &route?, end, &batch).await };
-            let appended = appended.await.inspect_err(|_| client.switch_broker());
-            (rest, end) = (&rest[count..], appended.map_err(|it| about(STORING, it))?);
-        }
+        in_batches(
+            client,
+            index,
+            of_partition.cloned().collect(),
+            append_at_end,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Stores `changes` in one partition. Each call of `append` stores and removes the first of them.
+async fn in_batches(
+    client: &mut Client<'_>,
+    index: i32,
+    mut changes: Vec<Change>,
+    mut append: impl AsyncFnMut(Context<'_>, &Route, &mut Vec<Change>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    while !changes.is_empty() {
+        let topology = client.topology_of(&[STATE_TOPIC]).await?;
+        let route = topology.route(STATE_TOPIC, index);
+        let appended = async { append(client.context, &route?, &mut changes).await }.await;
+        let appended = appended.inspect_err(|_| client.switch_broker());
+        appended.map_err(|it| about("storing the mirror's state", it))?;
     }
     Ok(())
 }
@@ -299,19 +297,18 @@ async fn append_at(
     }
 }
 
-/// Appends a batch wherever the log ends, and returns the new end. `end` is the first guess.
+/// Appends the first changes wherever the log ends, and removes them.
 async fn append_at_end(
-    context: &Context<'_>,
+    context: Context<'_>,
     route: &Route,
-    mut end: i64,
-    batch: &Bytes,
-) -> Result<i64, Failure> {
-    if end == 0 {
-        end = offset_of(context, route, Bound::HighWatermark).await?;
-    }
+    changes: &mut Vec<Change>,
+) -> Result<(), Failure> {
+    let (batch, count) = first_batch(changes, context.net.wall_ms());
+    changes.drain(..count);
+    let mut end = offset_of(&context, route, Bound::HighWatermark).await?;
     for _ in 0..WRITE_ATTEMPTS {
-        match append_at(context, route, end, batch).await? {
-            Ok(end) => return Ok(end),
+        match append_at(&context, route, end, &batch).await? {
+            Ok(_) => return Ok(()),
             Err(actual) => end = actual,
         }
     }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use crate::admin::partition_stats::{Figures, LeaderClients, try_call};
 use crate::admin::{Admin, Partition};
+use crate::responses::committed_of;
 use crate::{Client, Failure, NEWEST, metadata_request, requests};
 use thalweg_wire::messages::list_groups_response::ListedGroup;
 use thalweg_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -64,19 +65,10 @@ fn fetch_commits(client: &mut Client, groups: &[&ListedGroup]) -> Commits {
 }
 
 fn commits_of(group: &OffsetFetchResponseGroup) -> Option<Vec<(Partition, i64)>> {
-    let mut offsets = Vec::new();
-    for topic in &group.topics {
-        for it in &topic.partitions {
-            if it.error_code != 0 {
-                return None;
-            }
-            if it.committed_offset >= 0 {
-                let partition = (topic.name.clone(), it.partition_index);
-                offsets.push((partition, it.committed_offset));
-            }
-        }
-    }
-    (group.error_code == 0).then_some(offsets)
+    let offsets = committed_of(group).ok()?.into_iter();
+    Some(Vec::from_iter(offsets.map(|((topic, index), it)| {
+        ((topic.to_string(), index), it.offset)
+    })))
 }
 
 /// Fetches the end offsets of all topics in `commits`.
@@ -122,12 +114,10 @@ fn total(lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text;
-    use thalweg_wire::messages::TopicName;
 
     #[test]
     fn lag_is_known_only_if_the_end_of_every_committed_partition_is() {
-        let at = |(index, offset): &(i32, i64)| ((TopicName(text("t")), *index), *offset);
+        let at = |(index, offset): &(i32, i64)| (("t".to_owned(), *index), *offset);
         let ends = [(0, 10), (1, 20)].iter().map(at).collect();
         let lag = |commits: &[(i32, i64)]| lag_of(&Vec::from_iter(commits.iter().map(at)), &ends);
 

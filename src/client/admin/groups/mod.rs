@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::Admin;
 use crate::coordinator::KeyType;
+use crate::responses::Entries;
 use crate::{Coordinator, Failure, NEWEST, member, requests, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message as Request;
@@ -134,18 +135,9 @@ fn describe_any(coordinator: &mut Coordinator) -> Result<GroupDescription, Failu
 
 fn classic(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, Failure> {
     let request = DescribeGroupsRequest::default().with_groups(vec![coordinator.group_id()]);
-    let reply = coordinator.call(&request, NEWEST, |reply| {
-        reply.groups.first().map_or(0, |group| group.error_code)
-    })?;
-    let absent = ErrorCode::GroupIdNotFound.code();
-    let found = reply.groups.into_iter().next();
-    let found = found.filter(|found| found.error_code != absent);
-    let Some(found) = found.filter(|found| found.group_state.as_str() != "Dead") else {
-        return Ok(None);
-    };
-    let message = found.error_message.as_deref();
-    coordinator.check(found.error_code, message, &shown(&coordinator.group_id()))?;
-    Ok(Some(GroupDescription {
+    let found = find(coordinator, &request)?;
+    let found = found.filter(|found| found.group_state.as_str() != "Dead");
+    Ok(found.map(|found| GroupDescription {
         kind: "classic",
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
@@ -157,10 +149,7 @@ fn classic(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, Fa
 fn consumer(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, Failure> {
     let request =
         ConsumerGroupDescribeRequest::default().with_group_ids(vec![coordinator.group_id()]);
-    let found = find(coordinator, &request, |reply| {
-        let found = reply.groups.first()?;
-        Some((found, found.error_code, found.error_message.as_deref()))
-    })?;
+    let found = find(coordinator, &request)?;
     Ok(found.map(|found| GroupDescription {
         kind: "consumer",
         state: found.group_state.to_string(),
@@ -181,24 +170,22 @@ fn consumer(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, F
     }))
 }
 
-/// Sends a describe request for a non-classic group. Returns `None` if no such group exists.
-/// `group_of` returns the group in a response, with its error code and message.
-fn find<R: Request, G: Clone>(
+/// Sends the describe request for one type of group. Returns `None` if no such group exists.
+fn find<R: Request<Response: Entries>>(
     coordinator: &mut Coordinator,
     request: &R,
-    group_of: impl Fn(&R::Response) -> Option<(&G, i16, Option<&str>)>,
-) -> Result<Option<G>, Failure> {
+) -> Result<Option<<R::Response as Entries>::Entry>, Failure> {
     // A broker that does not support the API has no groups of that type.
     if !coordinator.supports::<R>()? {
         return Ok(None);
     }
-    let reply = coordinator.call(request, NEWEST, |it| group_of(it).map_or(0, |it| it.1))?;
-    let absent = ErrorCode::GroupIdNotFound.code();
-    let Some((found, code, message)) = group_of(&reply).filter(|it| it.1 != absent) else {
+    let reply = coordinator.call(request, NEWEST, Entries::first_error)?;
+    if reply.first_error() == ErrorCode::GroupIdNotFound.code() {
         return Ok(None);
-    };
-    coordinator.check(code, message, &shown(&coordinator.group_id()))?;
-    Ok(Some(found.clone()))
+    }
+    let group = coordinator.group_id();
+    coordinator.connector().check_all(&reply, &shown(&group))?;
+    Ok(reply.entries().first().cloned())
 }
 
 /// Flattens a per-topic assignment into topic-partition pairs.

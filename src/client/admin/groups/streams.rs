@@ -12,11 +12,7 @@ pub(super) fn described(
         group_ids: vec![coordinator.group_id().0],
         ..StreamsGroupDescribeRequest::default()
     };
-    let Some(found) = find(coordinator, &request, |reply| {
-        let found = reply.groups.first()?;
-        Some((found, found.error_code, found.error_message.as_deref()))
-    })?
-    else {
+    let Some(found) = find(coordinator, &request)? else {
         return Ok(None);
     };
     let topology = found.topology.and_then(|topology| topology.subtopologies);

@@ -6,11 +6,10 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::Status;
+use crate::Client;
 use crate::admin::Partition;
 use crate::admin::assignments::Assignment;
 use crate::admin::partition_stats::{Figures, sizes_by_broker};
-use crate::{Client, text};
-use thalweg_wire::messages::TopicName;
 
 /// `BalanceRequest::Plan(Some(0))`, which any existing plan satisfies.
 const CURRENT_PLAN: &[u8] = br#"{"Plan":0}"#;
@@ -112,7 +111,7 @@ impl Queued {
 }
 
 fn partition_of(it: &Assignment) -> Partition {
-    (TopicName(text(&it.topic)), it.partition)
+    (it.topic.clone(), it.partition)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::*;
-use crate::Connector;
+use crate::{Connector, text};
 use thalweg_wire::messages::api_versions_response::ApiVersion;
 use thalweg_wire::messages::delete_records_response::DeleteRecordsTopicResult;
 use thalweg_wire::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use super::TransactionInfo;
 use crate::Failure;
-use crate::admin::partition_stats::by_leader;
-use crate::admin::{Admin, Partition, by_topic};
+use crate::admin::{Admin, Partition};
+use crate::leaders::by_address;
+use crate::requests::{by_topic, topic_name};
 use thalweg_wire::messages::describe_producers_request::TopicRequest;
 use thalweg_wire::messages::{DescribeProducersRequest, DescribeProducersResponse, TopicName};
 
@@ -29,7 +30,7 @@ pub struct OpenTransaction {
 pub fn open(admin: &Admin) -> Result<BTreeSet<OpenTransaction>, Failure> {
     let metadata = admin.connect()?.metadata(None)?;
     let mut found = BTreeSet::new();
-    for (address, partitions) in by_leader(&metadata) {
+    for (address, partitions) in by_address(&metadata) {
         let mut client = admin.connector.connect_advertised(&address)?;
         if client.version_for::<DescribeProducersRequest>().is_err() {
             // Apache Kafka supports DescribeProducers since 2.8.
@@ -44,12 +45,12 @@ pub fn open(admin: &Admin) -> Result<BTreeSet<OpenTransaction>, Failure> {
 }
 
 fn request(partitions: &[Partition]) -> DescribeProducersRequest {
-    let topics = by_topic(partitions).map(|(name, indexes)| {
+    let topics = by_topic(partitions.iter().cloned(), |name, indexes| {
         TopicRequest::default()
-            .with_name(name)
+            .with_name(topic_name(&name))
             .with_partition_indexes(indexes)
     });
-    DescribeProducersRequest::default().with_topics(topics.collect())
+    DescribeProducersRequest::default().with_topics(topics)
 }
 
 /// Extracts the open transactions. Partitions that have just moved or been deleted yield none.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::compare::{Kind, Read};
 use super::name_of;
-use crate::{Client, Connector, EARLIEST, LATEST, Leaders, requests};
+use crate::leaders::addresses;
+use crate::{Client, Connector, EARLIEST, LATEST, requests, responses};
 use thalweg_base::NodeId;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message as Request;
@@ -72,7 +73,7 @@ impl Nodes {
         connector.config.client_id = "thalweg-verify";
         Self {
             connector,
-            addresses: Leaders::of_topic(metadata).brokers,
+            addresses: addresses(metadata),
             clients: BTreeMap::new(),
             unreachable: BTreeMap::new(),
             rate,
@@ -209,17 +210,9 @@ impl Nodes {
     ) -> Vec<(String, i32, i64)> {
         let wanted = partitions.iter().map(|it| (it.0, it.1, timestamp));
         let request = requests::list_offsets(wanted).with_replica_id(DEBUGGING_REPLICA_ID.into());
-        let mut found = Vec::new();
-        for topic in self
-            .call(node, &request)
-            .into_iter()
-            .flat_map(|it| it.topics)
-        {
-            let listed = topic.partitions.iter().filter(|it| it.error_code == 0);
-            let name = topic.name.as_str();
-            found.extend(listed.map(|it| (name.to_owned(), it.partition_index, it.offset)));
-        }
-        found
+        let response = self.call(node, &request).unwrap_or_default();
+        let listed = responses::offsets(&response).filter(|it| it.code == 0);
+        Vec::from_iter(listed.map(|it| (it.topic.to_owned(), it.index, it.value)))
     }
 
     /// Sends a request, on a new connection if the node has closed the last one.

@@ -18,9 +18,13 @@ use thalweg_client::nonblocking::network::{Call, CallError, CallId, Channel, Pee
 use thalweg_cluster::Uuid;
 use thalweg_mirror::{Network, Notice, Side, Snapshot};
 use thalweg_wire::awaited::OWN_SOFTWARE;
-use thalweg_wire::messages::{ApiVersionsRequest, FetchRequest};
+use thalweg_wire::client::Message;
+use thalweg_wire::messages::{
+    ApiVersionsRequest, DescribeConfigsRequest, FetchRequest, ListGroupsRequest,
+};
 use thalweg_wire::mirror::MIRROR_SOFTWARE;
-use thalweg_wire::{ApiKey, Request, RequestHeader, client, request};
+use thalweg_wire::reply::encode;
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, client, request};
 
 pub const SOURCE_CHANGED: &str = "the mirror sent a request that may change the source";
 
@@ -71,6 +75,10 @@ pub struct Transit {
     pub versions_max: BTreeMap<i16, i16>,
     /// A source's records reach only a fetch that waits this long, as with a remote tier.
     pub remote_read_ms: i32,
+    /// The values that a source reports for these configs of all its topics.
+    pub source_configs: Vec<(&'static str, &'static str)>,
+    /// How many more ListGroups requests a source refuses, as while it loads its groups.
+    pub refused_listings: u32,
     processes: u64,
 }
 
@@ -143,6 +151,42 @@ impl Launch {
             Side::Target => self.route.to,
         }
     }
+}
+
+impl Transit {
+    /// Changes a source's response into that of another broker.
+    fn rewrite(&mut self, key: i16, reply: &mut Reply) {
+        let frame = if key == ApiKey::ListGroups as i16 && self.refused_listings > 0 {
+            self.refused_listings -= 1;
+            let (to, mut response) = decode::<ListGroupsRequest>(reply);
+            response.error_code = ErrorCode::CoordinatorLoadInProgress.code();
+            response.groups.clear();
+            encode(to, &response)
+        } else if key == ApiKey::DescribeConfigs as i16 && !self.source_configs.is_empty() {
+            let (to, mut response) = decode::<DescribeConfigsRequest>(reply);
+            for config in response.results.iter_mut().flat_map(|it| &mut it.configs) {
+                let mut all = self.source_configs.iter();
+                if let Some((_, value)) = all.find(|it| it.0 == config.name.as_str()) {
+                    config.value = Some(text(value));
+                }
+            }
+            encode(to, &response)
+        } else {
+            return;
+        };
+        reply.frame = frame.expect("it was decoded").slice(4..);
+    }
+}
+
+fn decode<R: Message>(reply: &Reply) -> (ReplyTo, R::Response) {
+    let decoded = client::decode::<R>(reply.version, reply.frame.clone());
+    let (correlation_id, response) = decoded.expect("the response is valid");
+    let to = ReplyTo {
+        api: ApiKey::try_from(R::KEY).expect("it is known"),
+        version: reply.version,
+        correlation_id,
+    };
+    (to, response)
 }
 
 impl World {
@@ -317,7 +361,10 @@ impl Process {
                 None => connection.fail(world, site, "it is not ready"),
             };
         };
-        let reply = Reply { version, frame };
+        let mut reply = Reply { version, frame };
+        if peer.side == Side::Source {
+            world.transit.rewrite(key, &mut reply);
+        }
         if key == ApiKey::Fetch as i16 && peer.side == Side::Source {
             if connection.fetch_wait_ms < world.transit.remote_read_ms && has_records(&reply) {
                 let cancelled = CallError::Connection("a remote read was cancelled".to_owned());

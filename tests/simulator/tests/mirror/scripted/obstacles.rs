@@ -20,8 +20,17 @@ impl Script {
         acl.pattern = pattern;
         acl.permission = Permission::Deny;
         self.send(OLD, &create_acl(&acl), 3).await;
+        self.limited_to("*", PatternType::Literal).await
+    }
+
+    /// Returns a script whose operator may use only these topics of the source.
+    async fn limited_to(&self, topics: &str, pattern: PatternType) -> Self {
+        let mut acl = allow("bob", Operation::All.on_topic(topics));
+        acl.pattern = pattern;
+        self.send(OLD, &create_acl(&acl), 3).await;
+        let acl = allow("bob", Operation::All.on_topic("*"));
+        self.send(NEW, &create_acl(&acl), 3).await;
         for (resource, name) in [
-            (ResourceType::Topic, "*"),
             (ResourceType::Group, "*"),
             (ResourceType::Cluster, CLUSTER_NAME),
         ] {
@@ -35,24 +44,90 @@ impl Script {
         script.operator.user = "bob";
         script
     }
+
+    /// Checks that every command refuses with `text`, and accepts once `--topics` is `narrower`.
+    async fn check_refused_until_selected(&self, text: &str, narrower: &str) {
+        let report = self.operator.check().await.expect("it is read");
+        check_has(&report.problems, text);
+        check_fails(self.try_copy(&self.operator).await, FAILED, "not copied");
+        self.check_all_refuse(text).await;
+
+        let operator = self.operator.selecting(&names(&[narrower]));
+        self.shared.sleep(operator.options.timing.stale).await;
+        assert_eq!(self.try_copy(&operator).await, Ok(()));
+        assert_eq!(operator.check_agreement().await, None);
+    }
+}
+
+#[test]
+fn topics_that_no_acl_names_are_not_left_behind_by_a_user_with_a_prefix() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+
+        let it = it.limited_to("ord", PatternType::Prefixed).await;
+
+        it.check_refused_until_selected("among *", "ord.*").await;
+    });
+}
+
+#[test]
+fn a_denied_prefix_fails_every_command_if_an_expression_may_match_it() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        let action = Operation::All.on_topic("ot");
+        let mut it = it.denied(action, PatternType::Prefixed).await;
+
+        it.operator = it.operator.selecting(&names(&[".*ers?"]));
+
+        it.check_refused_until_selected("among ot*", "or.*").await;
+    });
+}
+
+#[test]
+fn without_the_list_of_acls_only_named_topics_are_known_to_be_complete() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        let mut action = Operation::Describe.on_topic(CLUSTER_NAME);
+        action.resource = ResourceType::Cluster;
+        let mut it = it.denied(action, PatternType::Literal).await;
+
+        it.operator.options.skips_acls = true;
+        it.operator.options.skips_groups = true;
+
+        it.check_refused_until_selected("cannot list the ACLs", ORDERS)
+            .await;
+    });
+}
+
+#[test]
+fn an_offset_beyond_the_end_of_the_source_is_named_with_its_remedy() {
+    script(async |it| {
+        it.copy_orders().await;
+
+        it.commit(OLD, GROUP, (ORDERS, 500)).await;
+
+        it.check_all_refuse("ends at 3 on the source; correct that")
+            .await;
+    });
 }
 
 #[test]
 fn a_topic_that_an_acl_hides_fails_every_command_until_it_is_excluded() {
-    for (name, pattern) in [(OTHER, PatternType::Literal), ("ot", PatternType::Prefixed)] {
+    for (name, pattern, text) in [
+        (OTHER, PatternType::Literal, "hides other"),
+        ("ot", PatternType::Prefixed, "may hide topics among ot*"),
+    ] {
         script_on(single_nodes(), World::require_logins, async |it| {
             it.admin(OLD).create(OTHER, 1, &[]).await;
             it.commit(OLD, GROUP, (ORDERS, 0)).await;
             let it = it.denied(Operation::All.on_topic(name), pattern).await;
-            let text = format!("hides {name}");
 
             check_has(
                 &it.operator.check().await.expect("it is read").problems,
-                &text,
+                text,
             );
             check_fails(it.try_copy(&it.operator).await, FAILED, "not copied: ot");
-            it.check_not_moved(FAILED, &text).await;
-            it.check_all_refuse(&text).await;
+            it.check_not_moved(FAILED, text).await;
+            it.check_all_refuse(text).await;
             assert_eq!(it.try_copy(&it.operator.excluding("ot.*")).await, Ok(()));
             assert_eq!(it.operator.check_agreement().await, None);
         });

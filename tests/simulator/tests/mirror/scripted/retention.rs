@@ -53,6 +53,8 @@ fn a_size_limit_counts_too_and_records_without_a_timestamp_do_not_expire() {
         it.admin(OLD)
             .set_config(ORDERS, ("retention.bytes", "150"))
             .await;
+        let report = it.operator.check().await.expect("it is read");
+        check_has(&report.warnings, "bytes (retention.bytes)");
         it.operator
             .move_group(GROUP, false)
             .await

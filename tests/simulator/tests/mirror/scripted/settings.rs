@@ -223,6 +223,7 @@ fn check_lists_missing_permissions_and_changes_nothing() {
             check_has(&problems, &format!("needs {missing} of the target"));
         }
         check_has(&problems, "needs Read on the groups");
+        check_has(&problems, "may hide topics among *");
         assert!(!problems.concat().contains("needs Alter on the topics"));
         assert_eq!((none, version()), (Vec::new(), before));
     });
