@@ -115,6 +115,10 @@ impl World {
     fn cause(&mut self, place: (&str, i32), reason: &str, logs: &[Log; 2]) -> Option<&'static str> {
         let ([source, target], name) = (logs, place.0);
         let is_open = target.stable_end < target.end;
+        // An unclean election can lower the log start again after the mirror has seen it.
+        let topic = self.ledger.named(name);
+        let lowered = (topic.partitions.get(&place.1)).filter(|_| topic.had_election);
+        let highest_start = lowered.map_or(0, |it| it.deletion_requested);
         [
             (
                 "truncated",
@@ -132,7 +136,7 @@ impl World {
             (
                 "has deleted offsets",
                 STOPPED_BACKUP,
-                source.start > target.end,
+                source.start.max(highest_start) > target.end,
             ),
         ]
         .into_iter()
