@@ -114,10 +114,10 @@ module.exports = {
     await tab.shows("(3 d)", card("Configs"));
 
     await change(tab, TOPIC_PAGE, "Edit a config", { Value: "2h" });
-    await tab.shows("can delete records: retention.ms changes from 259200000 to 7200000", ALERT);
+    await tab.shows("can delete records: retention.ms changes from 3 d to 2 h", ALERT);
     // A confirmation does not carry over to another value.
     await submit(tab, { Confirm: TOPIC, Value: "1h" });
-    await tab.shows("to 3600000", ALERT);
+    await tab.shows("to 1 h", ALERT);
     await kafka.seesConfig("retention.ms", "259200000");
     await submit(tab, { Confirm: TOPIC });
 

@@ -60,7 +60,7 @@ fn a_refused_change_has_its_reason_and_no_advice_for_the_command_line() {
     for (route, body, expected) in [
         ("topics", replicated, "fast.metrics: INVALID_REPLICATION"),
         (configs, set("retention.ms", "1,5h"), "1h30m"),
-        (configs, set("retention.bytes", "1GB"), "use KiB"),
+        (configs, set("retention.bytes", "1Gb"), "use KiB"),
         (configs, set("retention", "1"), "Unknown topic config"),
         (configs, conflict, "conflicts with flush.ms=5"),
         (configs, json!({"durability": 1}), "flushed or relaxed"),

@@ -1,31 +1,38 @@
-//! Parses human-readable byte counts: `4096`, `64KiB`, `512 MiB`, `2G`.
+//! Parses human-readable byte counts: `4096`, `64KiB`, `512 MiB`, `2G`, `1.5 GB`.
 
-use super::duration;
+use super::duration::{self, scaled, split_number};
 
-/// Parses a byte count. KiB, MiB, GiB and TiB, and K, M, G and T, are powers of 1024.
+/// Parses a byte count. KiB, MiB, GiB and TiB, and K, M, G and T, are powers of 1024, and kB, MB,
+/// GB and TB powers of 1000. A fraction of a byte is dropped.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let split = text.find(|letter: char| !letter.is_ascii_digit());
-    let (digits, unit) = text.split_at(split.unwrap_or(text.len()));
-    if digits.is_empty() {
+    if !text.starts_with(|first: char| first.is_ascii_digit()) {
         return Err(format!("'{text}' does not begin with a number"));
     }
+    let malformed =
+        || format!("'{text}' must be a number with an optional unit: 1073741824, 1024MiB, 1.5GB");
+    let (number, unit) = split_number(text).ok_or_else(malformed)?;
     let unit = unit.trim();
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" => 0,
-        "b" if unit == "B" => 0,
-        "k" | "ki" | "kib" => 10,
-        "m" | "mi" | "mib" => 20,
-        "g" | "gi" | "gib" => 30,
-        "t" | "ti" | "tib" => 40,
-        other if other.contains(|letter: char| letter.is_ascii_digit()) => {
-            return Err(format!(
-                "'{text}' must be digits only, with an optional unit: 1073741824, 1024MiB, 1GiB"
-            ));
+    // As in `Mb`, a small b after a capital means bits.
+    let is_bits = unit.ends_with('b') && unit.starts_with(char::is_uppercase);
+    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
+        "" if number.contains('.') => return Err(malformed()),
+        "" => 1,
+        "b" if unit == "B" => 1,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        "t" | "ti" | "tib" => 1 << 40,
+        "kb" if !is_bits => 1_000,
+        "mb" if !is_bits => 1_000_000,
+        "gb" if !is_bits => 1_000_000_000,
+        "tb" if !is_bits => 1_000_000_000_000,
+        other if other.contains(|letter: char| letter.is_ascii_digit()) => return Err(malformed()),
+        _ => {
+            let units = "KiB, MiB, GiB or TiB, or kB, MB, GB or TB";
+            return Err(format!("unknown unit '{unit}'; use {units}"));
         }
-        _ => return Err(format!("unknown unit '{unit}'; use KiB, MiB, GiB or TiB")),
     };
-    let count = digits.parse::<u64>().ok();
-    let bytes = count.and_then(|count| count.checked_mul(1 << shift));
+    let bytes = scaled(number, factor).map(|(bytes, _)| bytes);
     bytes.ok_or_else(|| format!("'{text}' is too large"))
 }
 
@@ -82,18 +89,24 @@ mod tests {
             ("512 MiB", 512 << 20),
             ("2Gi", 2 << 30),
             ("1T", 1 << 40),
+            ("1.5GiB", 3 << 29),
+            ("1.5 GB", 1_500_000_000),
+            ("10kb", 10_000),
+            ("0.1KiB", 102),
         ] {
             assert_eq!(parse_bytes(text), Ok(count), "{text}");
         }
+        assert_eq!(parse_byte_rate("10MB/s"), Ok(10_000_000));
     }
 
     #[test]
     fn an_invalid_byte_count_is_rejected_with_the_expected_format() {
         for (text, expected) in [
-            ("1GB", "unknown unit 'GB'; use KiB, MiB, GiB"),
+            ("1Gb", "unknown unit 'Gb'; use KiB, MiB, GiB"),
             ("12 parsecs", "use KiB, MiB, GiB"),
-            ("1,073,741,824", "digits only"),
-            ("1.5GiB", "digits only"),
+            ("1,073,741,824", "must be a number"),
+            ("1.5", "must be a number"),
+            ("1.000.000 kB", "must be a number"),
             ("99999999999GiB", "too large"),
             ("99999999999999999999999", "too large"),
             ("GiB", "does not begin with a number"),
@@ -121,7 +134,7 @@ mod tests {
         check("empty=", "empty", "");
         let rate = "log.cleaner.io.max.bytes.per.second";
         check(&format!("{rate}=1.5e6"), rate, "1.5e6");
-        for wrong in ["=5", " =5", "retention.ms", "retention.bytes=1GB"] {
+        for wrong in ["=5", " =5", "retention.ms", "retention.bytes=1Gb"] {
             assert!(parse_setting(wrong).is_err(), "{wrong}");
         }
     }

@@ -1,4 +1,4 @@
-//! Parses human-readable durations: `500ms`, `90s`, `1h30m`, `7d`.
+//! Parses human-readable durations: `500ms`, `90s`, `1h30m`, `7d`, `1 week`.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// Parses and sums integers, each followed by one of the units ms, s, m (or min), h, d and w.
+/// Parses and sums numbers, each followed by one of the units ms, s, m (or min), h, d and w, or by
+/// its name. Each must be a whole number of milliseconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = milliseconds(text).map(Duration::from_millis);
     duration.ok_or_else(|| "write a duration like 500ms, 90s, 5m, 1h30m or 7d".to_owned())
@@ -16,25 +17,44 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 fn milliseconds(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0_u64);
     loop {
-        let (digits, after) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
+        let (number, after) = split_number(rest)?;
         let unit_end = after.find(|it: char| it.is_ascii_digit());
         let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
         // Lowercase only: 1M could mean a month or a million.
         let unit = match unit.trim() {
-            "ms" => 1,
-            "s" => SECOND,
-            "m" | "min" => MINUTE,
-            "h" => HOUR,
-            "d" => DAY,
-            "w" => 7 * DAY,
+            "ms" | "millisecond" | "milliseconds" => 1,
+            "s" | "sec" | "second" | "seconds" => SECOND,
+            "m" | "min" | "minute" | "minutes" => MINUTE,
+            "h" | "hour" | "hours" => HOUR,
+            "d" | "day" | "days" => DAY,
+            "w" | "week" | "weeks" => 7 * DAY,
             _ => return None,
         };
-        sum = sum.checked_add(digits.parse::<u64>().ok()?.checked_mul(unit)?)?;
+        let (part, _) = scaled(number, unit).filter(|(_, is_exact)| *is_exact)?;
+        sum = sum.checked_add(part)?;
         if after.is_empty() {
             return Some(sum);
         }
         rest = after;
     }
+}
+
+/// Splits `text` after a number like `12` or `1.5`.
+pub(super) fn split_number(text: &str) -> Option<(&str, &str)> {
+    let end = text.find(|it: char| !it.is_ascii_digit() && it != '.');
+    let (number, rest) = text.split_at(end.unwrap_or(text.len()));
+    let is_valid = number.split('.').count() <= 2 && !number.split('.').any(str::is_empty);
+    is_valid.then_some((number, rest))
+}
+
+/// Multiplies a number of `split_number`. Returns the whole part, and whether that is all.
+pub(super) fn scaled(number: &str, factor: u64) -> Option<(u64, bool)> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = [whole, fraction].concat().parse().ok()?;
+    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let product = digits.checked_mul(factor.into())?;
+    let result = (product / divisor).try_into().ok()?;
+    Some((result, product.is_multiple_of(divisor)))
 }
 
 /// Converts a duration to the unit in the config key's suffix. Returns `None` if the key has no
@@ -65,6 +85,9 @@ mod tests {
             ("1h30m", 5_400_000),
             ("1d", 86_400_000),
             ("2w 1ms", 1_209_600_001),
+            ("1 week", 604_800_000),
+            ("2 days 1 hour", 176_400_000),
+            ("1.5h", 5_400_000),
         ] {
             assert_eq!(
                 parse_duration(text),
@@ -81,7 +104,8 @@ mod tests {
             "5",
             "m",
             "1M",
-            "1.5h",
+            "1.5ms",
+            "1 month",
             "1h30",
             "-5m",
             "1y",

@@ -24,6 +24,20 @@ const RETENTION_KEYS: [&str; 4] = [
     "delete.retention.ms",
     "min.compaction.lag.ms",
 ];
+const TIME_UNITS: [(&str, u64); 5] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("min", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+];
+const SIZE_UNITS: [(&str, u64); 5] = [
+    ("B", 1),
+    ("KiB", 1 << 10),
+    ("MiB", 1 << 20),
+    ("GiB", 1 << 30),
+    ("TiB", 1 << 40),
+];
 
 /// The fields `configs` and `durability` of a request, with values as brokers take them.
 #[derive(Debug, Default)]
@@ -149,9 +163,27 @@ fn loss(key: &str, current: Option<&Config>, new: Option<&str>) -> Option<String
         (_, None) => current.is_some_and(|it| it.config_source != TOPIC_SOURCE),
         (None, Some(_)) => false,
     };
-    let old = old.unwrap_or("an unknown value");
-    let new = new.unwrap_or("the broker's value");
+    let old = old.map_or("an unknown value".to_owned(), |it| with_unit(key, it));
+    let new = new.map_or("the broker's value".to_owned(), |it| with_unit(key, it));
     (!is_safe).then(|| format!("{key} changes from {old} to {new}"))
+}
+
+/// Formats the value of a time or a size in the largest unit of which it is a whole number.
+fn with_unit(key: &str, value: &str) -> String {
+    let units = if key.ends_with(".ms") {
+        TIME_UNITS
+    } else {
+        SIZE_UNITS
+    };
+    match limit(value) {
+        None => value.to_owned(),
+        Some(count) if count >= i64::MAX as u64 => "no limit".to_owned(),
+        Some(count) => {
+            let is_whole = |unit: &(&str, u64)| count >= unit.1 && count.is_multiple_of(unit.1);
+            let (name, size) = units.into_iter().rfind(is_whole).unwrap_or(units[0]);
+            format!("{} {name}", count / size)
+        }
+    }
 }
 
 fn limit(value: &str) -> Option<u64> {
@@ -163,6 +195,32 @@ fn limit(value: &str) -> Option<u64> {
 mod tests {
     use super::*;
     use thalweg_client::text;
+
+    #[test]
+    fn a_confirmation_has_the_units_of_the_values() {
+        for (key, old, new, expected) in [
+            ("retention.ms", "604800000", "14", "from 7 d to 14 ms"),
+            ("retention.ms", "5400000", "0", "from 90 min to 0 ms"),
+            (
+                "retention.bytes",
+                "-1",
+                "1073741824",
+                "from no limit to 1 GiB",
+            ),
+            (
+                CLEANUP_POLICY,
+                "delete",
+                "compact",
+                "from delete to compact",
+            ),
+        ] {
+            let current = Config::default().with_value(Some(text(old)));
+
+            let found = loss(key, Some(&current), Some(new));
+
+            assert_eq!(found, Some(format!("{key} changes {expected}")));
+        }
+    }
 
     #[test]
     fn a_change_needs_a_confirmation_unless_it_is_known_to_delete_nothing() {

@@ -285,10 +285,10 @@ fn an_overflowing_toml_number_is_reported_as_too_large() {
 fn byte_counts_take_units_and_other_values_stay_as_they_are() {
     let mut config = BrokerConfig::default();
 
-    let refusal = set(&mut config, "log.retention.bytes", "1GB").expect_err("two meanings");
+    let refusal = set(&mut config, "log.retention.bytes", "1Gb").expect_err("bits");
     assert_eq!(
         refusal,
-        "log.retention.bytes: unknown unit 'GB'; use KiB, MiB, GiB or TiB"
+        "log.retention.bytes: unknown unit 'Gb'; use KiB, MiB, GiB or TiB, or kB, MB, GB or TB"
     );
     set(&mut config, "cache-bytes", "512MiB").expect("a count");
     set(&mut config, "log.dirs", "9k").expect("a name");
