@@ -42,6 +42,7 @@ impl Collector {
             for report in stats.take_activity() {
                 self.update(shard, report, now);
             }
+            (self.stages.durations).extend(stats.take_durations().map(|it| (shard, it)));
         }
     }
 

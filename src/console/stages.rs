@@ -10,6 +10,7 @@ use thalweg_base::stages::{
     SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
 use thalweg_base::{LabelledMetric, Metric, ShardId, Span, SpanHistogram, WallMs};
+use thalweg_runtime::durations::StageDurations;
 
 static STAGE_SECONDS: LabelledMetric = Metric::histogram(
     "thalweg_request_stage_seconds",
@@ -20,17 +21,20 @@ static STAGE_SECONDS: LabelledMetric = Metric::histogram(
 
 /// The last report of each shard.
 #[derive(Default)]
-pub(super) struct Stages(BTreeMap<ShardId, StageReport>);
+pub(super) struct Stages {
+    reports: BTreeMap<ShardId, StageReport>,
+    pub durations: BTreeMap<ShardId, StageDurations>,
+}
 
 impl Stages {
     pub(super) fn update(&mut self, shard: ShardId, report: StageReport) {
-        self.0.insert(shard, report);
+        self.reports.insert(shard, report);
     }
 
     /// Returns the histogram of a stage, or of whole requests without the wait that they asked for.
     pub(super) fn sum(&self, api: TimedApi, stage: Option<Stage>) -> SpanHistogram {
         let mut sum = SpanHistogram::default();
-        for report in self.0.values() {
+        for report in self.reports.values() {
             let histogram = match stage {
                 Some(stage) => &report.histograms[api as usize][stage],
                 None => &report.totals[api as usize],
@@ -40,6 +44,27 @@ impl Stages {
             }
             sum.sum_ns = sum.sum_ns.saturating_add(histogram.sum_ns);
         }
+        sum
+    }
+
+    /// Returns the same durations as `sum`, in the buckets of a `FineHistogram`.
+    pub(super) fn fine_counts(&self, api: TimedApi, stage: Option<Stage>) -> Vec<u64> {
+        let (mut sum, mut requests) = (vec![0], 0);
+        for durations in self.durations.values() {
+            let totals = &durations.totals[api as usize];
+            let counts = stage
+                .map_or(totals, |it| &durations.stages[api as usize][it])
+                .counts();
+            sum.resize(sum.len().max(counts.len()), 0);
+            sum.iter_mut()
+                .zip(counts)
+                .for_each(|(all, count)| *all += count);
+            requests += totals.counts().iter().sum::<u64>();
+        }
+        // The other requests have spent no time in this stage.
+        let counted: u64 = sum.iter().sum();
+        sum[0] += requests - counted;
+        while sum.pop_if(|it| *it == 0).is_some() {}
         sum
     }
 
@@ -60,7 +85,7 @@ impl Stages {
         // An idle shard may not report that its requests have expired.
         let oldest = WallMs(now.0 - (SLOW_REQUESTS_WINDOW.0 / 1_000_000) as i64);
         let mut requests = Vec::new();
-        for (shard, report) in &self.0 {
+        for (shard, report) in &self.reports {
             let recent = report.slowest.iter().filter(|it| it.ended > oldest);
             requests.extend(recent.map(|request| (*shard, request)));
         }

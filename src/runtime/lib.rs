@@ -19,6 +19,7 @@ mod allocator;
 pub mod block;
 mod buffer_limits;
 pub mod disk;
+pub mod durations;
 pub mod event;
 #[cfg(any(test, feature = "faults"))]
 pub mod faults;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::block::BlockPool;
 use super::disk::Directory;
+use super::durations::StageDurations;
 use super::event::{Actions, Event};
 use thalweg_base::activity::Activity;
 use thalweg_base::{Now, Reading, ShardId, Span};
@@ -35,6 +36,11 @@ pub trait Machine {
     /// of each kind.
     fn take_activity(&mut self, _now: Now, _out: &mut Vec<Activity>) -> bool {
         false
+    }
+
+    /// Returns the durations of requests for percentiles, if it has any. Called with `readings`.
+    fn stage_durations(&self) -> Option<StageDurations> {
+        None
     }
 
     /// Takes the node's newest summary, which `Stats::share_summary` has passed to the first shard.

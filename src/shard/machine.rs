@@ -18,6 +18,7 @@ use thalweg_base::activity::Activity;
 use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
 use thalweg_base::{Now, Reading, ShardId, Span, Ticks};
 use thalweg_peers::MigratingPeer;
+use thalweg_runtime::durations::StageDurations;
 use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, DetachedSocket, Event, Machine};
 
 use super::cluster::ClusterState;
@@ -150,6 +151,11 @@ impl Machine for Shard {
 
     fn take_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
         self.collect_activity(now, out)
+    }
+
+    fn stage_durations(&self) -> Option<StageDurations> {
+        let stats = self.clients.connections.stages.as_ref()?;
+        Some(stats.durations.clone())
     }
 
     fn share_summary(&mut self, summary: Arc<[u8]>) {

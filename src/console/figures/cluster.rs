@@ -221,14 +221,9 @@ impl Cluster {
     pub fn latency(&self, name: &str) -> Histogram {
         let mut sum = Histogram::default();
         for (_, state) in self.reporting() {
-            sum.add(
-                &state
-                    .figures
-                    .latencies
-                    .get(name)
-                    .copied()
-                    .unwrap_or_default(),
-            );
+            if let Some(of_node) = state.figures.latencies.get(name) {
+                sum.add(of_node);
+            }
         }
         sum
     }

@@ -152,7 +152,9 @@ fn histograms(all: &Readings<'_>, stages: &Stages) -> Histograms {
     let mut histograms = Histograms::from([(latency::FLUSH.to_owned(), flush)]);
     for api in TimedApi::ALL {
         for stage in api.stages().iter().copied().map(Some).chain([None]) {
-            histograms.insert(latency::name_of(api, stage), stages.sum(api, stage).into());
+            let histogram = Histogram::from(stages.sum(api, stage));
+            let histogram = histogram.with_fine(stages.fine_counts(api, stage));
+            histograms.insert(latency::name_of(api, stage), histogram);
         }
     }
     histograms

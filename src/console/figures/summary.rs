@@ -117,6 +117,10 @@ fn fit_node_figures(summary: &mut Summary) -> usize {
         if node.slowest.len() + node.denials.len() > 0 {
             node.slowest.truncate(node.slowest.len() / 2);
             node.denials.truncate(node.denials.len() / 2);
+        } else if node.links.len() + node.shards.len() + node.disks.len() + node.certificates.len()
+            == 0
+        {
+            node.latencies.pop_last();
         } else {
             node.links.truncate(node.links.len() / 2);
             node.shards.truncate(node.shards.len() / 2);

@@ -25,6 +25,7 @@ impl<M: Machine> Core<M> {
                 let mut readings = Vec::new();
                 shard.machine.readings(&mut readings);
                 stats.publish(now, readings);
+                stats.publish_durations(shard.machine.stage_durations());
                 let report = |out: &mut _| shard.machine.take_activity(system::now(), out);
                 shard.metrics_stale = stats.queue_activity(now, report);
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::core::find_by_shard;
 use super::liveness::Liveness;
 use super::send_stats::SendStats;
+use crate::durations::StageDurations;
 use thalweg_base::activity::Activity;
 use thalweg_base::limits::{ACTIVITY_QUEUE_MAX, READINGS_WAIT, SUMMARY_BYTES_MAX};
 use thalweg_base::reading::BUCKET_BOUNDS;
@@ -58,6 +59,8 @@ pub struct TurnStats {
     /// When `readings` was last published, or zero.
     read_at: AtomicU64,
     readings: Mutex<Vec<Reading>>,
+    /// The last published durations, until a reader takes them.
+    durations: Mutex<Option<StageDurations>>,
     /// The shard's reports that no reader has taken yet.
     activity: Mutex<Vec<Activity>>,
 }
@@ -123,6 +126,16 @@ impl TurnStats {
         // Ignore poisoning, since readers only clone.
         let mut slot = self.readings.lock().unwrap_or_else(|e| e.into_inner());
         *slot = readings;
+    }
+
+    pub(super) fn publish_durations(&self, durations: Option<StageDurations>) {
+        *self.durations.lock().unwrap_or_else(|e| e.into_inner()) = durations;
+    }
+
+    /// Returns the shard's durations since its start, if it has published them since the last call.
+    pub fn take_durations(&self) -> Option<StageDurations> {
+        let mut slot = self.durations.lock().unwrap_or_else(|e| e.into_inner());
+        slot.take()
     }
 
     /// Lets `report` append to the queue of reports, and returns its result: whether more remain.

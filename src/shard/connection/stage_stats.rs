@@ -11,6 +11,7 @@ use thalweg_base::stages::{
 };
 use thalweg_base::{Now, Span, SpanHistogram, Ticks, WallMs};
 use thalweg_cluster::Uuid;
+use thalweg_runtime::durations::StageDurations;
 use thalweg_wire::ApiKey;
 
 /// The slowest requests are kept for each interval of this length. With a single list, a burst
@@ -28,6 +29,8 @@ pub struct StageStats {
     totals: [SpanHistogram; TimedApi::ALL.len()],
     /// Stages that took no time are left out until the report.
     histograms: [ByStage<SpanHistogram>; TimedApi::ALL.len()],
+    /// The same durations, for the console's percentiles.
+    pub durations: StageDurations,
     /// The intervals of the last minute that had requests, oldest first.
     intervals: VecDeque<Interval>,
     /// The time from which the last report is out of date.
@@ -82,11 +85,13 @@ impl StageStats {
     fn record(&mut self, mut timing: Box<Timing>, client_id: &str, now: Ticks) {
         timing.enter(Stage::Socket, now);
         debug_assert_eq!(timing.spans.sum(), timing.total(), "{timing:?}");
-        self.totals[timing.api as usize].note(timing.delay());
-        let histograms = &mut self.histograms[timing.api as usize];
-        for (histogram, span) in histograms.0.iter_mut().zip(&timing.spans.0) {
+        let api = timing.api as usize;
+        self.totals[api].note(timing.delay());
+        self.durations.totals[api].note(timing.delay());
+        for (stage, span) in timing.spans.0.iter().enumerate() {
             if span.0 > 0 {
-                histogram.note(*span);
+                self.histograms[api].0[stage].note(*span);
+                self.durations.stages[api].0[stage].note(*span);
             }
         }
         self.report_at = now;
