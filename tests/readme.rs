@@ -135,6 +135,8 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "text" if block.commands().iter().all(|it| it.starts_with("curl ")) => {}
             // tests/nodes/alert_rules.py checks Prometheus' configuration.
             "yaml" if block.text.contains("scrape_configs") => {}
+            // tests/nodes/metrics_pipeline.py runs the OpenTelemetry Collector with it.
+            "yaml" if block.text.contains("exporters:") => {}
             // The end of the demo's recorded output.
             "text" if include_str!("readme/demo.txt").ends_with(&block.text) => {}
             "json" if serde_json::from_str::<serde_json::Value>(&block.text).is_ok() => {}

@@ -15,14 +15,14 @@ use super::serve::console_flags;
 pub(super) struct CommandLine {
     pub command: Command,
     pub config: CommandConfig,
-    pub schema_registry: Option<String>,
+    pub decoding: decoding::Flags,
 }
 
 /// Returns the definition of `Arguments` with `--command-config`, `topic create --durability`,
-/// `consume --schema-registry` and the console's flags.
+/// the flags for decoding and the console's flags.
 pub(super) fn definition() -> clap::Command {
     let command = command_config::add_flag(Arguments::command());
-    let command = decoding::add_flag(command);
+    let command = decoding::add_flags(command);
     console_flags::add(durability::add_flag(command))
 }
 
@@ -42,6 +42,6 @@ pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
     Ok(CommandLine {
         command,
         config,
-        schema_registry: decoding::url_of(&matches),
+        decoding: decoding::Flags::of(&matches),
     })
 }

@@ -1,7 +1,7 @@
 //! `thalweg consume`: prints a topic's records to standard output.
 //!
 //! This file selects the partitions, directly or through a consumer group. `record` formats a
-//! record, `decoding` applies its schema, and `shutdown` leaves the group on a signal.
+//! record, `decoding` applies its format, and `shutdown` leaves the group on a signal.
 
 pub(crate) mod decoding;
 mod record;
@@ -15,6 +15,7 @@ use decoding::Decoding;
 use record::write_record;
 use thalweg_client::coordinator::KeyType;
 use thalweg_client::member::MemberStatus;
+use thalweg_client::offsets::{IsolationLevel, OffsetLookup};
 use thalweg_client::{Connector, Consumer, ConsumerConfig, Coordinator, Membership};
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_runtime::real::Stopper;
@@ -49,6 +50,15 @@ pub(crate) fn run_with(
     match &options.group {
         Some(group) => printer.run_in_group(group, connector)?,
         None => printer.run_standalone(&wanted)?,
+    }
+    let is_cut_short = options
+        .max_messages
+        .is_some_and(|max| printer.consumer.consumed >= max);
+    if options.until_end
+        && options.isolation_level == IsolationLevel::ReadCommitted
+        && !is_cut_short
+    {
+        printer.report_uncommitted(wanted)?;
     }
     Ok(0)
 }
@@ -156,6 +166,30 @@ impl Printer<'_> {
             hint(&format!("{} Ctrl-C ends it.", self.explanation()));
         }
         self.consumer.cluster.after(round)
+    }
+
+    /// Says how many offsets an open transaction has kept from being read.
+    fn report_uncommitted(&mut self, partitions: Vec<i32>) -> Result<(), Failure> {
+        // In this order, records that are written in between do not count.
+        let levels = [
+            IsolationLevel::ReadUncommitted,
+            IsolationLevel::ReadCommitted,
+        ];
+        let [mut ends, mut stable] = levels.map(|isolation| OffsetLookup {
+            isolation,
+            ..OffsetLookup::at(LATEST, partitions.clone())
+        });
+        ends.find_all(&mut self.consumer.cluster)?;
+        stable.find_all(&mut self.consumer.cluster)?;
+        let pairs = ends.found.values().zip(stable.found.values());
+        let count: i64 = pairs.map(|(end, stable)| (end - stable).max(0)).sum();
+        if count > 0 {
+            eprintln!(
+                "thalweg: offsets that wait behind an open transaction: {count}; \
+                 --isolation-level read_uncommitted shows their records"
+            );
+        }
+        Ok(())
     }
 
     /// Returns a message that explains why the consumer is waiting.

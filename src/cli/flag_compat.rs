@@ -76,6 +76,7 @@ const EQUIVALENTS: &[Equivalent] = &[
         "--key-separator S",
     ),
     ("produce", &["-p"], "--partition P"),
+    ("produce", &["-r"], "--schema-registry URL"),
     (
         "produce",
         &["-K", "--property", "--reader-property"],
@@ -95,6 +96,18 @@ const EQUIVALENTS: &[Equivalent] = &[
     ),
     ("consume", &["-e", "--timeout-ms"], "--until-end"),
     ("consume", &["-c", "-n", "--num"], "--max-messages N"),
+    ("consume", &["-r"], "--schema-registry URL"),
+    (
+        "consume",
+        &["-s"],
+        "--schema-registry URL, or --value-format FORMAT",
+    ),
+    (
+        "consume",
+        &["--value-deserializer", "--formatter"],
+        "--value-format FORMAT, or --schema-registry URL",
+    ),
+    ("consume", &["--key-deserializer"], "--key-format FORMAT"),
     ("consume", &["-G", "-g"], "--group GROUP"),
     (
         "consume",
@@ -295,9 +308,12 @@ fn flag_tips(flag: &str, command: &[&str], words: &[&str]) -> Option<Vec<String>
     Some(tips)
 }
 
-/// Returns the flag that `-X KEY=VALUE` at the start of `words` stands for, or else `flag`.
+/// Returns the flag that a setting like `-X KEY=VALUE` at the start of `words` stands for, or else
+/// `flag`.
 fn long_form<'a>(flag: &'a str, words: &[&str]) -> &'a str {
     let setting = match words {
+        [joined, ..] if joined.contains("=schema.registry.url") => return "-r",
+        [_, setting, ..] if setting.starts_with("schema.registry.url") => return "-r",
         ["-X", setting, ..] => setting,
         [joined, ..] if flag == "-X" => joined.trim_start_matches(['-', 'X', '=']),
         _ => return flag,

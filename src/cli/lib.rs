@@ -156,13 +156,16 @@ pub fn main() -> ExitCode {
 
 /// Runs a command, and returns its exit code.
 fn run(line: CommandLine) -> Result<u8, Failure> {
-    let decoding = Decoding::new(line.schema_registry.as_deref(), &line.config)?;
+    let mut decoding = Decoding::new(line.decoding, &line.config)?;
     let connector = &line.config.connector()?;
     match line.command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Topic(command) => topic::run(&command, connector),
-        Command::Produce(options) => produce::run(&options, connector),
+        Command::Produce(options) => {
+            decoding.warn_about_text(options.key_separator.is_some());
+            produce::run(&options, connector)
+        }
         Command::Consume(options) => consume::run_with(&options, connector, decoding),
         Command::Config(command) => config::run(&command, connector),
         Command::Group(command) => group::run(&command, connector),

@@ -33,6 +33,14 @@ impl ApiRequest {
         self.path.iter().map(String::as_str).collect()
     }
 
+    pub(crate) fn is_read_of_records(&self) -> bool {
+        matches!(
+            (self.method, &self.segments()[..]),
+            (Method::Get, ["topics", _, "records"])
+                | (Method::Post, ["topics", _, "records", "read"])
+        )
+    }
+
     pub(crate) fn can_delete_records(&self) -> bool {
         matches!(
             (self.method, &self.segments()[..]),

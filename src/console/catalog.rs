@@ -35,6 +35,7 @@ const ROUTES: &[Route] = &[
     route(Post, "topics/{topic}/empty").needs("Delete on the topic"),
     route(Get, "topics/{topic}/records").needs("Read on the topic"),
     route(Post, "topics/{topic}/records").needs("Write on the topic"),
+    route(Post, "topics/{topic}/records/read").needs("Read on the topic"),
     route(Get, "groups"),
     route(Get, "groups/{group}").needs("Describe on the group"),
     route(Delete, "groups/{group}").needs("Delete on the group"),

@@ -9,7 +9,7 @@ use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX, RECORD_FIELDS_MAX};
 pub enum DecodeError {
     /// The schema is unknown or unusable, or the data does not match it.
     Invalid(String),
-    /// The registry is down or refuses the login. The data may be good.
+    /// The registry is down, refuses the request, or is not at that URL. The data may be good.
     Unavailable(String),
     /// The `Decoder` has used up its lookups. Another one can decode the data.
     Deferred,

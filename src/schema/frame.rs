@@ -14,6 +14,15 @@ pub enum Part {
     Value,
 }
 
+impl Part {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+}
+
 /// A schema's identity in a registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SchemaId {
@@ -25,6 +34,7 @@ pub enum SchemaId {
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
     pub id: SchemaId,
+    pub(crate) part: Part,
     /// What follows the id, if that is in a header.
     pub(crate) indexes: Option<&'a [u8]>,
     pub(crate) data: &'a [u8],
@@ -44,12 +54,37 @@ impl<'a> Frame<'a> {
         let header = headers.iter().rfind(|(key, _)| key.as_ref() == name);
         if let Some((id, rest)) = header.and_then(|(_, value)| split_id(value.as_ref()?.as_ref())) {
             let indexes = Some(rest);
-            return Some(Self { id, indexes, data });
+            return Some(Self {
+                id,
+                part,
+                indexes,
+                data,
+            });
         }
         // No serializer puts a GUID here, and any binary data would cause a lookup for each record.
         let (id, data) = split_id(data).filter(|_| data[0] == MAGIC_ID)?;
         let indexes = None;
-        Some(Self { id, indexes, data })
+        Some(Self {
+            id,
+            part,
+            indexes,
+            data,
+        })
+    }
+
+    /// Returns whether the bytes have the length of a Kafka `long`, and so may be one.
+    pub fn may_be_integer(&self) -> bool {
+        self.indexes.is_none() && self.data.len() == 3
+    }
+
+    /// Says why `data` is not decoded, if it begins like a framing that is not Confluent's.
+    pub fn foreign(data: &[u8]) -> Option<String> {
+        let id = data.strip_prefix(&[MAGIC_ID, 0, 0, 0, 0])?.first_chunk()?;
+        let id = Some(u32::from_be_bytes(*id)).filter(|it| *it > 0)?;
+        Some(format!(
+            "it begins like the framing of Apicurio Registry 2, with the eight-byte id {id}; \
+             choose its subject or schema file as the format"
+        ))
     }
 }
 

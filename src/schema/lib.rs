@@ -1,19 +1,20 @@
-//! Schema: decodes Avro, Protobuf and JSON Schema records into JSON text.
+//! Schema: decodes Avro, Protobuf, OTLP and JSON Schema records into JSON text.
 //!
-//! Knows: the three formats, Confluent's framing, the paths and responses of a schema registry.
+//! Knows: these formats, Confluent's framing, the paths and responses of a schema registry.
 //! Must not know: sockets, files, topics. The caller's `Transport` reaches the registry.
 //! May use: `base`. Used by: `console`, `server`, `cli`.
 //!
 //! The console runs this inside the broker, on schemas and records that any producer may have
 //! written. So every recursion, allocation and loop is bounded by a constant of `limits`.
 //!
-//! Start reading at `Decoder::decode`, then `Schema`.
+//! Start reading at `Decoder::decode`, then `Schema`. `Chosen` is a format that the user names.
 
 mod limits;
 
 mod error;
 mod input;
 mod output;
+mod time;
 
 mod avro;
 mod json;
@@ -23,11 +24,14 @@ mod schema;
 mod frame;
 mod registry;
 
+mod choice;
+
 #[cfg(test)]
 mod tests;
 
+pub use choice::{Choice, Chosen, FORMAT_NAMES, guess_otlp};
 pub use error::DecodeError;
 pub use frame::{Frame, Part, SchemaId};
-pub use limits::{DECODED_BYTES_MAX, RESPONSE_BYTES_MAX};
+pub use limits::{DECODED_BYTES_MAX, RESPONSE_BYTES_MAX, SCHEMA_BYTES_MAX};
 pub use registry::{Decoder, Registry, Response, Transport};
-pub use schema::{Decoded, Format};
+pub use schema::Decoded;

@@ -15,6 +15,9 @@ pub const DECODED_BYTES_MAX: usize = 2 << 20;
 /// The fields of a Protobuf record, which are sorted in memory. A packed field counts once.
 pub const RECORD_FIELDS_MAX: usize = 200_000;
 
+/// The length at which the name of a record's type is cut.
+pub const TYPE_NAME_BYTES_MAX: usize = 256;
+
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 const PARSE_BYTES_MAX: usize = 24 << 20;
 const _: () = assert!(PARSE_BYTES_MAX < CACHE_BYTES_MAX);

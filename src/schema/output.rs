@@ -19,6 +19,8 @@ const DECIMAL_DIGITS_MAX: i64 = 38;
 pub struct Output {
     text: Vec<u8>,
     depth: usize,
+    /// Whether a Protobuf record had a field that its schema lacks.
+    pub has_unknown_fields: bool,
 }
 
 impl Output {
@@ -76,6 +78,14 @@ impl Output {
 
     pub fn base64(&mut self, bytes: &[u8]) -> Result<(), DataError> {
         self.scalar(BASE64_STANDARD.encode(self.fitting(bytes)).as_str())
+    }
+
+    pub fn hex(&mut self, bytes: &[u8]) -> Result<(), DataError> {
+        self.raw(b"\"")?;
+        for byte in bytes {
+            write!(self, "{byte:02x}").or(Err(DataError::OutputFull))?;
+        }
+        self.raw(b"\"")
     }
 
     /// Writes a big-endian two's complement integer, divided by 10 to the power of `scale`. Beyond

@@ -2,7 +2,7 @@
 
 use crate::error::DataError;
 use crate::input::Input;
-use crate::limits::Budget;
+use crate::limits::{Budget, TYPE_NAME_BYTES_MAX};
 use crate::output::Output;
 use crate::{avro, json, protobuf};
 
@@ -17,11 +17,57 @@ pub enum Format {
 /// A key or value as JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    pub format: Format,
+    /// The name of the format, such as `avro`.
+    pub format: &'static str,
     /// One line, with all digits of 64-bit numbers.
     pub text: String,
     /// Whether the text ends at `DECODED_BYTES_MAX`, and so is not valid JSON.
     pub is_cut: bool,
+    /// The full name of the Avro record or Protobuf message.
+    pub type_name: Option<String>,
+    /// Whether only the look of the bytes suggests this format, or these types.
+    pub is_guess: bool,
+}
+
+impl Decoded {
+    /// Returns the text that `write` produces.
+    pub(crate) fn written(
+        format: &'static str,
+        write: impl FnOnce(&mut Output) -> Result<(), DataError>,
+    ) -> Result<Self, DataError> {
+        let mut out = Output::default();
+        let is_cut = match write(&mut out) {
+            Ok(()) => false,
+            Err(DataError::OutputFull) => true,
+            Err(error) => return Err(error),
+        };
+        Ok(Self {
+            format,
+            text: out.into_text(),
+            is_cut,
+            type_name: None,
+            is_guess: false,
+        })
+    }
+
+    fn named(self, name: Option<&str>) -> Self {
+        let cut = |it: &str| it[..it.floor_char_boundary(TYPE_NAME_BYTES_MAX)].to_owned();
+        Self {
+            type_name: name.map(cut),
+            ..self
+        }
+    }
+
+    pub(crate) fn of_message(
+        types: &protobuf::Types,
+        message: usize,
+        data: &[u8],
+    ) -> Result<Self, DataError> {
+        let decoded = Self::written("protobuf", |out| {
+            protobuf::decode(types, message, data, out)
+        })?;
+        Ok(decoded.named(Some(&types.messages[message].full_name)))
+    }
 }
 
 pub enum Schema {
@@ -42,26 +88,17 @@ impl Schema {
 
     /// Decodes all of `data`. Protobuf's message indexes are in `indexes`, or else lead the data.
     pub fn decode(&self, indexes: Option<&[u8]>, data: &[u8]) -> Result<Decoded, DataError> {
-        let mut out = Output::default();
-        let (format, result) = match self {
-            Self::Avro(types) => (Format::Avro, avro::decode(types, data, &mut out)),
+        match self {
+            Self::Avro(types) => {
+                let decoded = Decoded::written("avro", |out| avro::decode(types, data, out))?;
+                Ok(decoded.named(avro::type_name(types, data)))
+            }
             Self::Protobuf(types) => {
                 let mut data = Input(data);
                 let message = types.select(indexes.map(Input).as_mut().unwrap_or(&mut data))?;
-                (
-                    Format::Protobuf,
-                    protobuf::decode(types, message, data.0, &mut out),
-                )
+                Decoded::of_message(types, message, data.0)
             }
-            Self::Json => (Format::Json, json::decode(data, &mut out)),
-        };
-        match result {
-            Ok(()) | Err(DataError::OutputFull) => Ok(Decoded {
-                format,
-                text: out.into_text(),
-                is_cut: result.is_err(),
-            }),
-            Err(error) => Err(error),
+            Self::Json => Decoded::written("json_schema", |out| json::decode(data, out)),
         }
     }
 }

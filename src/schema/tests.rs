@@ -1,5 +1,6 @@
 //! Cases that serializers do not write. `tests/clients/decoding.py` compares what they do write.
 
+mod choice;
 mod formats;
 mod fuzz;
 mod limits;

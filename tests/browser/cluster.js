@@ -67,6 +67,15 @@ class Cluster {
     return address;
   }
 
+  /** Starts a single broker with a registry. Returns its address, and its number for `url`. */
+  async startWithRegistry(url) {
+    const [address, web] = (await freePorts(2)).map((port) => `${HOST}:${port}`);
+    const words = ["serve", "--dev", "--cores", "8", "--shards", "1", "--listen", address];
+    words.push("--console", web, "--console-schema-registry-url", url);
+    this.spawn("formats", [...words, "--data-dir", `${this.folder}/formats`]);
+    return { address, node: this.consoles.push(web) };
+  }
+
   /** Starts to copy the topics of `source` to this cluster, and returns the mirror's process. */
   startMirror(source) {
     const target = ["--to", this.brokers[0], "--to-config", `${this.secrets}/admin.properties`];

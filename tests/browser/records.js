@@ -53,8 +53,8 @@ module.exports = {
     await submit(tab, "Search for", "total<80");
     await tab.shows(`Read as: total is less than 80. One record has ${LARGE}.`);
     tab.expectedFailure = /status of 400/;
-    await submit(tab, "Search for", "total > 1 and total < 9");
-    await tab.shows("one condition");
+    await submit(tab, "Search for", "total > 1 or total < 9");
+    await tab.shows("join conditions with and");
   },
 
   async "a time is in the browser's zone, and seconds are refused"({ cluster, workload, openTab }) {
@@ -79,7 +79,7 @@ module.exports = {
 
     await tab.go(address);
 
-    await tab.shows(/7 int64\s+schema id 42, 13 B/, ".record");
+    await tab.shows(/7 int64 \(a guess\)\s+schema id 42, 13 B/, ".record");
     await tab.shows(/^0000 {2}00 00 00 00 2a 0c 77 .* ff +\.{4}\*\.web-07\.$/, "pre.hex");
     await click(tab, "Base64", '[aria-label="Value as"]');
     await tab.shows(FRAMED.toString("base64"), "pre[aria-label=Value]");

@@ -234,11 +234,13 @@ def check_connections(gateway, properties):
         (with_login("reader:hunter2"), properties, UNAVAILABLE, "user and password"),
         (with_login(LOGIN), [], UNAVAILABLE, "certificate"),
         (with_login("hunter2"), [], CONFIG, "USER:PASSWORD"),
-        (f"{gateway.url},{gateway.url}", [], CONFIG, "one URL"),
+        (f"{gateway.url},file:///schemas", [], CONFIG, "one URL"),
         (f"{gateway.url}x", [], CONFIG, "one URL"),
         ("file:///schemas", [], CONFIG, "one URL"),
     ]:
         assert why in consume("json", url, *flags, status=status)[1], url
+    root = gateway.registry.address.partition("/apis")[0]
+    assert "URL" in consume("json", root, "--group", "g", status=UNAVAILABLE)[1]
     gateway.registry.kill()
     assert "refused" in consume("json", gateway.registry.address, status=UNAVAILABLE)[1]
     assert browse("json")[1] == 0, "the console has forgotten a schema"

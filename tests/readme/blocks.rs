@@ -16,7 +16,7 @@ const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 25] = [
+const PAGES: [&str; 26] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/upgrading.md",
@@ -30,6 +30,7 @@ const PAGES: [&str; 25] = [
     "src/docs/operations.md",
     "src/docs/console.md",
     "src/docs/http-api.md",
+    "src/docs/metrics-pipeline.md",
     "src/docs/reference.md",
     "src/docs/configuration.md",
     "src/docs/config-keys.md",

@@ -24,7 +24,8 @@ step_format() {
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     loadgen/cross_check_pipeline.py)
 # The modules that these import have no annotations.
-TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py)
+TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
+    tests/nodes/{console_node,formats,metrics_pipeline}.py)
 
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
@@ -48,7 +49,11 @@ step_shell_lint() {
         tuning/packages/debian/preinst tuning/packages/profile-guided
 }
 
-step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader ./fixed_rate); }
+step_go_lint() {
+    (cd tests/clients/go && go_tool vet ./security ./reader ./fixed_rate) || return 1
+    # To vet this one file, Go would compile the whole Collector.
+    ! "$(go_tool env GOROOT)/bin/gofmt" -d tests/clients/collector | grep .
+}
 
 step_js_lint() {
     run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js &&

@@ -166,6 +166,8 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         assert!(!rows.is_empty(), "{path}");
         flags.retain(|flag| !["bootstrap-server", "command-config"].contains(flag));
         // Decoding does not depend on the broker; `tests/clients/decoding.py` tests it.
+        let decoding = ["commit-undecoded", "-format", "-schema", "-message"];
+        flags.retain(|flag| name != "consume" || !decoding.iter().any(|it| flag.ends_with(it)));
         flags.retain(|flag| *flag != "schema-registry");
         for flag in flags {
             let flag = format!("--{flag}");

@@ -1,93 +1,258 @@
-//! `--schema-registry URL`: decodes Avro, Protobuf and JSON Schema records.
+//! `--schema-registry URL`, `--value-format FORMAT` and their relatives: decodes keys and values.
 //!
-//! The flag is added when the command line is parsed, so the public `Consume` has no field for it.
+//! The flags are added when the command line is parsed, so the public `Consume` has no fields for
+//! them.
 
 use std::collections::HashSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches};
 
-use crate::Failure;
 use crate::command_config::CommandConfig;
-use thalweg_schema::{DECODED_BYTES_MAX, DecodeError, Decoder, Frame, Part};
-use thalweg_server::http::schema_registry::{self, USER_INFO};
+use crate::{Failure, hint, paths};
+use thalweg_schema::{
+    Choice, Chosen, DECODED_BYTES_MAX, DecodeError, Decoded, Decoder, FORMAT_NAMES, Frame, Part,
+    SCHEMA_BYTES_MAX, guess_otlp,
+};
+use thalweg_server::http::schema_registry::{self, BEARER_SOURCE, BEARER_TOKEN, USER_INFO};
 use thalweg_wire::batch::Record;
 
-const FLAG: &str = "schema-registry";
+const REGISTRY: &str = "schema-registry";
+const COMMIT_UNDECODED: &str = "commit-undecoded";
+/// The flags for the format, the schema files and the message, indexed by `Part`.
+const FORMAT_FLAGS: [[&str; 3]; 2] = [
+    ["key-format", "key-schema", "key-message"],
+    ["value-format", "value-schema", "value-message"],
+];
 /// The number of different reasons that are written to standard error.
 const WARNINGS_MAX: usize = 100;
 
-/// The JSON text of a key or value, or why there is none. `None` if it names no schema.
-pub type Outcome = Option<Result<String, String>>;
+/// A key or value as JSON, or why it is not decoded. `None` if it has no format.
+pub type Outcome = Option<Result<Decoded, String>>;
 
-/// Decodes keys and values. The default has no registry, and decodes nothing.
+/// The flags of a command line. The default is that of a command that reads no records.
+#[derive(Debug, Default)]
+pub struct Flags {
+    topic: Option<String>,
+    registry: Option<String>,
+    /// The choices without their files, and the paths of those.
+    choices: [(Choice, Vec<PathBuf>); 2],
+    stops_at_undecoded: bool,
+}
+
+/// Decodes keys and values. The default decodes nothing.
 #[derive(Default)]
 pub struct Decoding {
     decoder: Option<Decoder>,
+    chosen: [Option<Chosen>; 2],
+    /// Whether a record that is not decoded ends the command, because a group would commit it.
+    stops_at_undecoded: bool,
+    has_seen_value: bool,
     warnings: HashSet<String>,
 }
 
-pub fn add_flag(command: clap::Command) -> clap::Command {
-    let flag = Arg::new(FLAG)
-        .long(FLAG)
-        .value_name("URL")
-        .alias("schema-registry-url");
+pub fn add_flags(command: clap::Command) -> clap::Command {
+    let flag = |name: &'static str, value| Arg::new(name).long(name).value_name(value);
+    let registry = flag(REGISTRY, "URL").alias("schema-registry-url");
     let help = "Print Avro, Protobuf and JSON Schema records as JSON, with this registry's schemas";
-    command.mut_subcommand("consume", |consume| consume.arg(flag.help(help)))
+    let mut flags = vec![registry.clone().help(help)];
+    for (part, [format, schema, message]) in ["keys", "values"].into_iter().zip(FORMAT_FLAGS) {
+        let files = flag(schema, "FILE")
+            .action(ArgAction::Append)
+            .value_parser(paths::expand);
+        flags.extend([
+            flag(format, "FORMAT").help(format!("Decode {part} as {FORMAT_NAMES}")),
+            files.help(format!(
+                "Decode {part} with this .proto or .avsc file; repeat it, with imports first"
+            )),
+            flag(message, "NAME").help(format!("The name of the Protobuf message of {part}")),
+        ]);
+    }
+    let commit = Arg::new(COMMIT_UNDECODED)
+        .long(COMMIT_UNDECODED)
+        .action(ArgAction::SetTrue);
+    flags.push(commit.help("With --group, go on after a record that does not match its format"));
+    let warning = "Warn if this registry has a schema for the topic";
+    command
+        .mut_subcommand("consume", |consume| consume.args(flags))
+        .mut_subcommand("produce", |produce| produce.arg(registry.help(warning)))
 }
 
-pub fn url_of(matches: &ArgMatches) -> Option<String> {
-    matches
-        .subcommand_matches("consume")?
-        .get_one(FLAG)
-        .cloned()
+impl Flags {
+    pub fn of(matches: &ArgMatches) -> Self {
+        let Some((name @ ("consume" | "produce"), matches)) = matches.subcommand() else {
+            return Self::default();
+        };
+        let text = |flag| matches.get_one::<String>(flag).cloned();
+        let mut flags = Self {
+            topic: text("topic"),
+            registry: text(REGISTRY),
+            ..Self::default()
+        };
+        if name == "consume" {
+            flags.stops_at_undecoded =
+                text("group").is_some() && !matches.get_flag(COMMIT_UNDECODED);
+            flags.choices = FORMAT_FLAGS.map(|[format, schema, message]| {
+                let choice = Choice {
+                    format: text(format).unwrap_or_default(),
+                    message: text(message).unwrap_or_default(),
+                    files: Vec::new(),
+                };
+                let paths = matches.get_many::<PathBuf>(schema).into_iter().flatten();
+                (choice, paths.cloned().collect())
+            });
+        }
+        flags
+    }
 }
 
 impl Decoding {
-    /// Takes the login and the TLS settings from the client properties, by Confluent's names.
-    pub(crate) fn new(url: Option<&str>, config: &CommandConfig) -> Result<Self, Failure> {
+    /// Takes the registry's settings from the client properties too, by Confluent's names.
+    pub(crate) fn new(flags: Flags, config: &CommandConfig) -> Result<Self, Failure> {
+        let Some(topic) = &flags.topic else {
+            return Ok(Self::default());
+        };
         let setting = |key: &str| {
             let prefixed = config.property(&format!("schema.registry.{key}"));
             // The `ssl.*` keys without the prefix are for the brokers.
-            prefixed.or_else(|| config.property(key).filter(|_| key == USER_INFO))
+            let is_login = [USER_INFO, BEARER_TOKEN, BEARER_SOURCE].contains(&key);
+            prefixed.or_else(|| config.property(key).filter(|_| is_login))
+        };
+        let (url, source) = match flags.registry {
+            Some(url) => (Some(url), "--schema-registry"),
+            None => (
+                setting("url").filter(|it| !it.is_empty()),
+                "schema.registry.url",
+            ),
         };
         let registry = url
-            .map(|url| schema_registry::open(url, &setting))
+            .map(|url| schema_registry::open(&url, &setting))
             .transpose();
-        let registry = registry.map_err(|why| Failure::config(format!("--{FLAG}: {why}")))?;
-        Ok(Self {
-            decoder: registry.map(Decoder::unlimited),
-            warnings: HashSet::new(),
-        })
+        let registry = registry.map_err(|why| Failure::config(format!("{source}: {why}")))?;
+        let mut decoding = Self {
+            decoder: registry.map(|it| Decoder::unlimited(it, topic)),
+            stops_at_undecoded: flags.stops_at_undecoded,
+            ..Self::default()
+        };
+        for (part, (mut choice, paths)) in [Part::Key, Part::Value].into_iter().zip(flags.choices) {
+            choice.files = paths
+                .iter()
+                .map(|it| read_schema(it))
+                .collect::<Result<_, _>>()?;
+            let chosen = choice.prepare(decoding.decoder.as_mut());
+            decoding.chosen[part as usize] = chosen.map_err(|error| {
+                let message = format!("the format of {}s: {error}", part.name());
+                match error {
+                    DecodeError::Invalid(_) => Failure::config(message),
+                    _ => Failure::unavailable(message),
+                }
+            })?;
+        }
+        Ok(decoding)
     }
 
-    /// Decodes a part of a record.
+    /// Decodes a part of a record, and says once for each reason why it does not.
     ///
     /// # Errors
-    /// The registry is unavailable. Going on would print, and commit, good records undecoded.
-    pub fn decode(&mut self, part: Part, record: &Record) -> Result<Outcome, Failure> {
+    /// The registry is unavailable, or a group would commit a record that is not decoded. The
+    /// record may be good, and the registry or the chosen format wrong.
+    pub fn decode(
+        &mut self,
+        part: Part,
+        partition: i32,
+        record: &Record,
+    ) -> Result<Outcome, Failure> {
         let data = match part {
             Part::Key => &record.key,
             Part::Value => &record.value,
         };
-        let (Some(decoder), Some(data)) = (&mut self.decoder, data) else {
+        let Some(data) = data else {
             return Ok(None);
         };
-        let Some(frame) = Frame::find(part, data, &record.headers) else {
-            return Ok(None);
+        let frame = Frame::find(part, data, &record.headers);
+        let decoded = match (&self.chosen[part as usize], &mut self.decoder, frame) {
+            (Some(chosen), ..) => chosen.decode(data).transpose(),
+            (None, Some(decoder), Some(frame)) => match decoder.decode(frame) {
+                Err(DecodeError::Unavailable(why)) => return Err(Failure::unavailable(why)),
+                // Keys of eight bytes are mostly integers, which are not meant to be decoded.
+                Err(DecodeError::Deferred) if part == Part::Key => return Ok(None),
+                Err(error) if part == Part::Key && frame.may_be_integer() => {
+                    return Ok(Some(Err(error.to_string())));
+                }
+                Err(DecodeError::Deferred) => Some(Err("it looks like an integer".to_owned())),
+                result => Some(result.map_err(|it| it.to_string())),
+            },
+            (None, Some(_), None) => Frame::foreign(data).map(Err),
+            (None, None, _) => None,
         };
-        Ok(Some(match decoder.decode(frame) {
-            Ok(it) if it.is_cut => Err(format!("its JSON exceeds {} MiB", DECODED_BYTES_MAX >> 20)),
-            Ok(it) => Ok(it.text),
-            Err(DecodeError::Unavailable(why)) => return Err(Failure::unavailable(why)),
-            Err(error) => Err(error.to_string()),
-        }))
+        let outcome = decoded.map(|it| it.and_then(whole));
+        match &outcome {
+            Some(Err(why)) => self.on_undecoded(part, partition, record.offset, why)?,
+            None if part == Part::Value => self.suggest_format(data),
+            _ => {}
+        }
+        Ok(outcome)
     }
 
-    /// Says why a value is printed as it is, once for each reason.
-    pub fn warn(&mut self, partition: i32, record: &Record, why: &str) {
+    fn on_undecoded(
+        &mut self,
+        part: Part,
+        partition: i32,
+        offset: i64,
+        why: &str,
+    ) -> Result<(), Failure> {
+        let key = if part == Part::Key { "the key at " } else { "" };
+        let message =
+            format!("{key}offset {offset} of partition {partition} is not decoded: {why}");
+        if self.stops_at_undecoded {
+            return Err(Failure::unavailable(format!(
+                "{message}; it is not committed. Check the registry and the format, or go on with \
+                 --{COMMIT_UNDECODED}"
+            )));
+        }
         if self.warnings.len() < WARNINGS_MAX && self.warnings.insert(why.to_owned()) {
-            let offset = record.offset;
-            eprintln!("thalweg: offset {offset} of partition {partition} is not decoded: {why}");
+            eprintln!("thalweg: {message}");
+        }
+        Ok(())
+    }
+
+    /// Names the flag for the format of the first value, if that looks like OTLP.
+    fn suggest_format(&mut self, value: &[u8]) {
+        let is_first = !std::mem::replace(&mut self.has_seen_value, true);
+        let is_open = is_first && self.chosen[Part::Value as usize].is_none();
+        if let Some(guess) = is_open.then(|| guess_otlp(value)).flatten() {
+            hint(&format!(
+                "This looks like OTLP: add --value-format {}.",
+                guess.format
+            ));
         }
     }
+
+    /// Warns if the topic has a schema for values, or for keys if the records have any.
+    pub fn warn_about_text(&mut self, has_keys: bool) {
+        let mut parts = [Part::Value]
+            .into_iter()
+            .chain(has_keys.then_some(Part::Key));
+        if let Some(warning) = parts.find_map(|it| self.decoder.as_mut()?.warning_about_text(it)) {
+            eprintln!("thalweg: {warning}");
+        }
+    }
+}
+
+/// Refuses JSON that was cut, so that the record is printed as it is stored.
+fn whole(decoded: Decoded) -> Result<Decoded, String> {
+    match decoded.is_cut {
+        true => Err(format!("its JSON exceeds {} MiB", DECODED_BYTES_MAX >> 20)),
+        false => Ok(decoded),
+    }
+}
+
+/// Reads a file, or enough of it to show that it is too large.
+fn read_schema(path: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|it| it.take(SCHEMA_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| Failure::config(format!("cannot read {}: {error}", path.display())))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

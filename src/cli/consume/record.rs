@@ -20,16 +20,17 @@ pub fn write_record(
     decoding: &mut Decoding,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let value = decoding.decode(Part::Value, record)?;
-    if let Some(Err(why)) = &value {
-        decoding.warn(partition, record, why);
-    }
+    let value = decoding.decode(Part::Value, partition, record)?;
     let written = match (format, value) {
-        (Format::Text, Some(Ok(text))) => out.write_all(text.as_bytes()),
+        (Format::Text, Some(Ok(decoded))) => out.write_all(decoded.text.as_bytes()),
         (Format::Text, _) => out.write_all(record.value.as_deref().unwrap_or_default()),
         (Format::Json, value) => {
             let mut object = json_of(partition, record).to_string();
-            append(&mut object, "key", decoding.decode(Part::Key, record)?);
+            append(
+                &mut object,
+                "key",
+                decoding.decode(Part::Key, partition, record)?,
+            );
             append(&mut object, "value", value);
             out.write_all(object.as_bytes())
         }
@@ -39,11 +40,20 @@ pub fn write_record(
         .map_err(stdout_failure)
 }
 
-/// Adds `PART_decoded` or `PART_error` to the text of a JSON object. Parsing the decoded text would
-/// round its decimals and sort its fields.
+/// Adds `PART_decoded`, `PART_type` and `PART_is_guess`, or `PART_error`, to the text of a JSON
+/// object. Parsing the decoded text would round its decimals and sort its fields.
 fn append(object: &mut String, part: &str, outcome: Outcome) {
     let field = match outcome {
-        Some(Ok(text)) => format!(",\"{part}_decoded\":{text}"),
+        Some(Ok(decoded)) => {
+            let mut fields = format!(",\"{part}_decoded\":{}", decoded.text);
+            if let Some(name) = decoded.type_name {
+                fields += &format!(",\"{part}_type\":{}", json!(name));
+            }
+            if decoded.is_guess {
+                fields += &format!(",\"{part}_is_guess\":true");
+            }
+            fields
+        }
         Some(Err(why)) => format!(",\"{part}_error\":{}", json!(why)),
         None => return,
     };

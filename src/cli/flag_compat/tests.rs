@@ -85,6 +85,14 @@ fn a_flag_of_other_tools_is_rejected_with_its_equivalent() {
             "consume orders -X isolation.level=read_committed",
             "--isolation-level",
         ),
+        (
+            "consume orders -s avro -r http://a",
+            "--schema-registry URL",
+        ),
+        (
+            "consume orders --property schema.registry.url=http://a",
+            "--schema-registry URL",
+        ),
         ("consume orders --property print.key=true", "--format json"),
         (
             "produce orders --property parse.key=true",

@@ -245,7 +245,7 @@ impl Backend for KafkaBackend {
         connector.deadline =
             (request.can_delete_records()).then(|| Instant::now() + DELETION_TIMEOUT);
         let admin = &Admin::new(&connector, &caller.bootstrap);
-        if let ["topics", topic, "records"] = request.segments()[..] {
+        if let ["topics", topic, "records", ..] = request.segments()[..] {
             return records::respond(
                 request,
                 admin,

@@ -143,7 +143,7 @@ impl Console {
         if request.path == ["cluster"] && !grant.visibility.has_cluster() {
             return Err(ApiError::forbidden("this needs Describe on the cluster"));
         }
-        let is_of_records = matches!(request.segments()[..], ["topics", _, "records"]);
+        let is_of_records = matches!(request.segments()[..], ["topics", _, "records", ..]);
         let worker = if is_of_records {
             self.check_writable(&request)?;
             let worker = peer.busy(self.records_workers.acquire()).await?;
@@ -238,7 +238,8 @@ fn is_change(request: &ApiRequest) -> bool {
         request.segments()[..],
         ["group", "reset"] | ["groups", _, "reset"]
     );
-    request.method != Method::Get && !(is_reset && is_preview())
+    let is_read = request.method == Method::Get || request.is_read_of_records();
+    !(is_read || (is_reset && is_preview()))
 }
 
 async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, ApiError> {

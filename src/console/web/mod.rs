@@ -13,10 +13,10 @@ macro_rules! embedded {
 const ASSETS: &[(&str, &[u8])] = embedded! {
     "index.html" "icon.svg" "layout.css" "components.css" "charts.css"
     "main.js" "route.js" "api.js" "poll.js" "dom.js" "shortcuts.js"
-    "widgets.js" "table.js" "charts.js" "dialog.js" "format.js" "json.js"
+    "widgets.js" "table.js" "charts.js" "dialog.js" "format.js" "json.js" "meanings.js"
     "pages/login.js" "pages/overview.js" "pages/cluster.js" "pages/topics.js" "pages/topic.js"
     "pages/messages.js" "pages/reader.js" "pages/records.js" "pages/produce.js"
-    "pages/search.js" "pages/payload.js"
+    "pages/search.js" "pages/payload.js" "pages/formats.js"
     "pages/groups.js" "pages/group.js" "pages/reset.js"
     "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
     "pages/configs.js" "pages/manage.js" "pages/mirror.js"

@@ -294,6 +294,8 @@ type Payload = {
   decoded?: string;
   decoded_as?: string;
   is_decoded_truncated?: boolean;
+  is_guess?: boolean;
+  type_name?: string;
   decode_error?: string;
   schema_id?: number;
 } | null;
@@ -307,6 +309,16 @@ interface KafkaRecord {
   headers: { name: string; value: Payload }[];
   omitted_headers?: number;
   columns?: (string | null)[];
+  item?: string;
+}
+
+interface Condition {
+  parameter: string;
+  path: string[];
+  meaning: string;
+  sample: string | null;
+  compared_values: number;
+  refusal: string | null;
 }
 
 interface RecordPage {
@@ -317,8 +329,10 @@ interface RecordPage {
   scanned_records: number;
   scanned_bytes: number;
   progress: number;
-  conditions: { parameter: string; path: string[]; meaning: string; sample: string | null }[];
+  conditions: Condition[];
   undecoded_records: number;
+  first_undecoded: { partition: number; offset: Decimal; reason: string } | null;
+  offsets_behind_open_transaction: Decimal;
   unavailable_partitions: { partition: number; message: string }[];
 }
 

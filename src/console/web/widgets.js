@@ -4,6 +4,7 @@ import { session } from "./api.js";
 import { lineChart } from "./charts.js";
 import { find, h } from "./dom.js";
 import { clock, printable, words } from "./format.js";
+import { MEANINGS } from "./meanings.js";
 import { load } from "./poll.js";
 import { href, parameter, setQuery } from "./route.js";
 
@@ -22,7 +23,7 @@ export function pageHeader(title, summary, ...actions) {
   return h(
     "header.page-header",
     {},
-    h("div", {}, h("h1", {}, title), h("p.muted", {}, summary)),
+    h("div", {}, h("h1", { title: MEANINGS.get(String(title)) }, title), h("p.muted", {}, summary)),
     h("div.actions", {}, actions),
   );
 }
@@ -35,14 +36,15 @@ export function breadcrumb(section, name) {
 
 /** @param {string} title @param {Child} body @param {Child[]} actions */
 export function card(title, body, ...actions) {
-  const header = h("header", {}, h("h2", {}, title), h("div.actions", {}, actions));
+  const heading = h("h2", { title: MEANINGS.get(title) }, title);
+  const header = h("header", {}, heading, h("div.actions", {}, actions));
   return h("section.card", { key: title, "aria-label": title }, header, body);
 }
 
 /** @param {string} label @param {Child} value @param {Child} [detail] */
 export function stat(label, value, detail) {
   const parts = [h("dt", {}, label), h("dd.value", {}, value), h("dd.muted", {}, detail)];
-  return h("div.stat", {}, parts);
+  return h("div.stat", { title: MEANINGS.get(label) }, parts);
 }
 
 /** @param {string} text @param {string} [tone] `good`, `warn` or `bad` */
@@ -190,7 +192,8 @@ export function rangePicker() {
     choice("10 min", since > 0 || parameter("range") === "10m" ? "10m" : ""),
     choice("24 h", "24h"),
   ];
-  return h("div.segments", { role: "group", "aria-label": "Time range" }, choices);
+  const props = { role: "group", "aria-label": "Time range", title: MEANINGS.get("Time range") };
+  return h("div.segments", props, choices);
 }
 
 /**

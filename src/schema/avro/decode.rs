@@ -1,5 +1,6 @@
 //! Decodes Avro. Unlike in Avro's JSON encoding, a union is written as its value alone, so that the
-//! path to a field does not depend on whether it is nullable.
+//! path to a field does not depend on whether it is nullable. A record that is one of several in a
+//! union begins with its name in `@type`.
 
 use uuid::Uuid;
 
@@ -7,6 +8,7 @@ use super::{Logical, Type, Types};
 use crate::error::DataError::{self, Invalid};
 use crate::input::Input;
 use crate::output::Output;
+use crate::time::seconds;
 
 struct Reader<'a> {
     types: &'a [Type],
@@ -35,6 +37,18 @@ pub fn decode(types: &Types, data: &[u8], out: &mut Output) -> Result<(), DataEr
     }
 }
 
+/// Returns the full name of the record that `data` is, if it is one.
+pub fn type_name<'a>(types: &'a Types, data: &[u8]) -> Option<&'a str> {
+    let index = match &types.all[types.root] {
+        Type::Union { branches, .. } => *Input(data).select(branches).ok()??,
+        _ => types.root,
+    };
+    match &types.all[index] {
+        Type::Record { full_name, .. } => Some(full_name),
+        _ => None,
+    }
+}
+
 impl<'a> Reader<'a> {
     /// Decodes one value. `Output::open` bounds the recursion.
     fn value(&mut self, index: usize) -> Result<(), DataError> {
@@ -50,6 +64,13 @@ impl<'a> Reader<'a> {
                 out.scalar(value.or(Err(Invalid("an int has more than 32 bits")))?)
             }
             Type::Long => out.scalar(input.zigzag()?),
+            Type::Time(kind, unit) => {
+                let count = input.zigzag()?;
+                match kind.format(unit(count)) {
+                    Some(text) => out.scalar(text.as_str()),
+                    None => out.scalar(count),
+                }
+            }
             Type::Float => out.float(f32::from_le_bytes(input.array()?)),
             Type::Double => out.float(f64::from_le_bytes(input.array()?)),
             Type::String => out.string(with_length(input)?),
@@ -61,23 +82,38 @@ impl<'a> Reader<'a> {
                 let symbol = input.select(symbols)?;
                 out.scalar(symbol.ok_or(Invalid("an enum has no such symbol"))?)
             }
-            Type::Union(branches) => {
+            Type::Union {
+                branches,
+                has_several_records,
+            } => {
                 let branch = input.select(branches)?;
-                self.value(*branch.ok_or(Invalid("a union has no such branch"))?)
+                let branch = *branch.ok_or(Invalid("a union has no such branch"))?;
+                match &self.types[branch] {
+                    Type::Record { full_name, fields } if *has_several_records => {
+                        self.record(Some(full_name), fields)
+                    }
+                    _ => self.value(branch),
+                }
             }
             Type::Array(items) => self.blocks(b"[]", *items, |it| it.out.item()),
             Type::Map(values) => {
                 self.blocks(b"{}", *values, |it| it.out.key(with_length(&mut it.input)?))
             }
-            Type::Record(fields) => {
-                out.open(b'{')?;
-                for (name, index) in fields {
-                    self.out.key(name.as_bytes())?;
-                    self.value(*index)?;
-                }
-                self.out.close(b'}')
-            }
+            Type::Record { fields, .. } => self.record(None, fields),
         }
+    }
+
+    fn record(&mut self, name: Option<&str>, fields: &[(String, usize)]) -> Result<(), DataError> {
+        self.out.open(b'{')?;
+        if let Some(name) = name {
+            self.out.key(b"@type")?;
+            self.out.scalar(name)?;
+        }
+        for (name, index) in fields {
+            self.out.key(name.as_bytes())?;
+            self.value(*index)?;
+        }
+        self.out.close(b'}')
     }
 
     /// Decodes the blocks of an array or a map.
@@ -113,6 +149,18 @@ fn with_length<'a>(input: &mut Input<'a>) -> Result<&'a [u8], DataError> {
 fn write_bytes(bytes: &[u8], logical: Option<Logical>, out: &mut Output) -> Result<(), DataError> {
     match (logical, Uuid::from_slice(bytes)) {
         (Some(Logical::Decimal { scale }), _) => out.decimal(bytes, scale),
+        (Some(Logical::BigDecimal), _) => {
+            let mut input = Input(bytes);
+            let unscaled = with_length(&mut input)?;
+            out.decimal(unscaled, input.zigzag()?)
+        }
+        (Some(Logical::Duration), _) => {
+            let mut input = Input(bytes);
+            let mut next = || input.array().map(u32::from_le_bytes);
+            let (months, days, millis) = (next()?, next()?, next()?);
+            let seconds = seconds(i128::from(millis) * 1_000_000);
+            out.scalar(format!("P{months}M{days}DT{seconds}S").as_str())
+        }
         (Some(Logical::Uuid), Ok(uuid)) => out.scalar(uuid),
         _ => out.base64(bytes),
     }

@@ -3,7 +3,11 @@
 mod decode;
 mod parse;
 
-pub use decode::decode;
+use jiff::SignedDuration;
+
+use crate::time::TimeKind;
+
+pub use decode::{decode, type_name};
 pub use parse::parse;
 
 /// The types of a schema and its references. They refer to each other by index, and may be cyclic.
@@ -17,6 +21,8 @@ enum Type {
     Boolean,
     Int,
     Long,
+    /// An `int` or `long` that counts units of time.
+    Time(TimeKind, Unit),
     Float,
     Double,
     String,
@@ -28,14 +34,26 @@ enum Type {
     Enum(Vec<String>),
     Array(usize),
     Map(usize),
-    /// No branch is itself a union.
-    Union(Vec<usize>),
-    Record(Vec<(String, usize)>),
+    Union {
+        /// No branch is itself a union.
+        branches: Vec<usize>,
+        /// Whether several branches are records, which only their names tell apart.
+        has_several_records: bool,
+    },
+    Record {
+        full_name: String,
+        fields: Vec<(String, usize)>,
+    },
 }
+
+/// Converts a count of some unit.
+type Unit = fn(i64) -> SignedDuration;
 
 /// The logical types that would be unreadable as their underlying bytes.
 #[derive(Clone, Copy)]
 enum Logical {
     Decimal { scale: i64 },
+    BigDecimal,
+    Duration,
     Uuid,
 }

@@ -3,13 +3,15 @@
 
 use std::collections::HashMap;
 
+use jiff::SignedDuration;
 use serde_json::Value;
 use thalweg_base::Quoted;
 
-use super::{Logical, Type, Types};
+use super::{Logical, Type, Types, Unit};
 use crate::error::deeper;
 use crate::json;
 use crate::limits::Budget;
+use crate::time::TimeKind;
 
 struct Parser<'a> {
     types: Vec<Type>,
@@ -29,7 +31,18 @@ pub fn parse(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
         let schema = json::parse(text, parser.budget)?;
         root = parser.add(&schema, "", 0)?;
     }
-    let all = parser.types;
+    let mut all = parser.types;
+    // A union may be within the record that it names, so the records are known only now.
+    let is_record = Vec::from_iter(all.iter().map(|it| matches!(it, Type::Record { .. })));
+    for each in &mut all {
+        if let Type::Union {
+            branches,
+            has_several_records,
+        } = each
+        {
+            *has_several_records = branches.iter().filter(|it| is_record[**it]).count() > 1;
+        }
+    }
     Ok(Types { all, root })
 }
 
@@ -42,8 +55,8 @@ impl Parser<'_> {
             Value::String(name) => match (name.as_str(), schema.is_object()) {
                 ("null", _) => Type::Null,
                 ("boolean", _) => Type::Boolean,
-                ("int", _) => Type::Int,
-                ("long", _) => Type::Long,
+                ("int", _) => time(schema).unwrap_or(Type::Int),
+                ("long", _) => time(schema).unwrap_or(Type::Long),
                 ("float", _) => Type::Float,
                 ("double", _) => Type::Double,
                 ("string", _) => Type::String,
@@ -59,11 +72,14 @@ impl Parser<'_> {
                 let branches: Vec<_> = branches.iter().map(nested).collect::<Result<_, _>>()?;
                 if branches
                     .iter()
-                    .any(|it| matches!(self.types[*it], Type::Union(_)))
+                    .any(|it| matches!(self.types[*it], Type::Union { .. }))
                 {
                     return Err("a union contains a union".to_owned());
                 }
-                Type::Union(branches)
+                Type::Union {
+                    branches,
+                    has_several_records: false,
+                }
             }
             inner if inner.get("type").is_some() => return nested(inner),
             _ => return Err("a type is missing".to_owned()),
@@ -111,7 +127,8 @@ impl Parser<'_> {
                     let index = self.add(&field["type"], namespace, deeper(depth)?)?;
                     fields.push((name.to_owned(), index));
                 }
-                Type::Record(fields)
+                let full_name = self.budget.qualify(namespace, name)?;
+                Type::Record { full_name, fields }
             }
         };
         Ok(index)
@@ -128,10 +145,35 @@ impl Parser<'_> {
     }
 }
 
+/// Returns the type of an integer whose logical type is a date or a time.
+fn time(schema: &Value) -> Option<Type> {
+    let logical = schema["logicalType"].as_str()?;
+    if logical == "date" {
+        let days = |days: i64| SignedDuration::from_secs(days.saturating_mul(86_400));
+        return Some(Type::Time(TimeKind::Date, days));
+    }
+    let (kind, unit) = logical.rsplit_once('-')?;
+    let kind = match kind {
+        "timestamp" => TimeKind::Timestamp,
+        "local-timestamp" => TimeKind::Local,
+        "time" => TimeKind::TimeOfDay,
+        _ => return None,
+    };
+    let unit: Unit = match unit {
+        "millis" => SignedDuration::from_millis,
+        "micros" => SignedDuration::from_micros,
+        "nanos" => SignedDuration::from_nanos,
+        _ => return None,
+    };
+    Some(Type::Time(kind, unit))
+}
+
 fn bytes(schema: &Value, size: Option<u64>) -> Type {
     let scale = schema["scale"].as_i64().unwrap_or(0);
     let logical = match schema["logicalType"].as_str() {
         Some("decimal") => Some(Logical::Decimal { scale }),
+        Some("big-decimal") => Some(Logical::BigDecimal),
+        Some("duration") if size == Some(12) => Some(Logical::Duration),
         Some("uuid") => Some(Logical::Uuid),
         _ => None,
     };

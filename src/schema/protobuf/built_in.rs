@@ -33,6 +33,23 @@ pub const FILES: [&str; 3] = [
     } }",
     "syntax = 'proto3'; package google.type;
     message Date { int32 year = 1; int32 month = 2; int32 day = 3; }
+    message DateTime {
+        int32 year = 1; int32 month = 2; int32 day = 3; int32 hours = 4; int32 minutes = 5;
+        int32 seconds = 6; int32 nanos = 7;
+        oneof time_offset { google.protobuf.Duration utc_offset = 8; TimeZone time_zone = 9; }
+    }
+    message TimeZone { string id = 1; string version = 2; }
+    enum DayOfWeek {
+        DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3; THURSDAY = 4;
+        FRIDAY = 5; SATURDAY = 6; SUNDAY = 7;
+    }
+    enum Month {
+        MONTH_UNSPECIFIED = 0; JANUARY = 1; FEBRUARY = 2; MARCH = 3; APRIL = 4; MAY = 5; JUNE = 6;
+        JULY = 7; AUGUST = 8; SEPTEMBER = 9; OCTOBER = 10; NOVEMBER = 11; DECEMBER = 12;
+    }
+    message Interval {
+        google.protobuf.Timestamp start_time = 1; google.protobuf.Timestamp end_time = 2;
+    }
     message Decimal { string value = 1; }
     message LatLng { double latitude = 1; double longitude = 2; }
     message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }
@@ -43,11 +60,13 @@ pub const FILES: [&str; 3] = [
 
 pub fn form_of(full_name: &str) -> Form {
     match full_name.strip_prefix("google.protobuf.") {
+        Some("Any") => Form::Any,
         Some("Timestamp") => Form::Timestamp,
         Some("Duration") => Form::Duration,
         Some("EnumValue") => Form::Object,
         Some(name) if name == "Struct" || name.ends_with("Value") => Form::Wrapper,
         None if full_name == "confluent.type.Decimal" => Form::Decimal,
+        None if full_name == "google.type.DateTime" => Form::DateTime,
         _ => Form::Object,
     }
 }

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 
 use super::types::{Field, Form, Kind, Message, Types};
+use super::well_known::{date_time, span_nanos, time_span};
 use super::wire::{Entry, Splitter, WireType, bytes_of, varint_of};
 use crate::error::{DataError, deeper};
 use crate::input::Input;
-use crate::output::{Output, fixed_point};
+use crate::output::Output;
+use crate::time::{TimeKind, seconds};
 
 struct Reader<'a> {
     types: &'a Types,
@@ -31,12 +33,7 @@ pub fn decode(
         depth: 0,
         out,
     };
-    let whole = Entry {
-        number: 0,
-        wire_type: WireType::Delimited,
-        bytes,
-    };
-    reader.message(&types.messages[message], &[whole])
+    reader.message(&types.messages[message], &[Entry::whole(bytes)])
 }
 
 impl Reader<'_> {
@@ -44,25 +41,28 @@ impl Reader<'_> {
         self.depth = deeper(self.depth)?;
         let entries = self.merge(message, parts)?;
         match message.form {
-            Form::Object | Form::MapEntry => self.object(message, &entries)?,
+            Form::Object | Form::MapEntry | Form::Inline | Form::Span => {
+                self.object(message, &entries)?
+            }
+            Form::Any => self.any(message, &entries)?,
             Form::Wrapper => {
                 let number = entries.first().map_or(1, |it| it.number);
                 match message.field(number) {
+                    Some(field) if entries.is_empty() && field.oneof.is_some() => {
+                        self.out.raw(b"null")?
+                    }
                     Some(field) if entries.iter().all(|it| it.number == number) => {
                         self.field(field, &entries)?
                     }
                     _ => self.object(message, &entries)?,
                 }
             }
-            Form::Timestamp => match Timestamp::from_duration(time_span(&entries)?) {
-                Ok(time) => self.out.scalar(time.to_string().as_str())?,
-                Err(_) => self.object(message, &entries)?,
-            },
-            Form::Duration => {
-                let seconds = fixed_point(time_span(&entries)?.as_nanos(), 9);
-                let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
-                self.out.scalar(format!("{seconds}s").as_str())?;
+            Form::Timestamp => {
+                let text = TimeKind::Timestamp.format(time_span(&entries)?);
+                self.text_or_object(text, message, &entries)?;
             }
+            Form::DateTime => self.text_or_object(date_time(&entries), message, &entries)?,
+            Form::Duration => self.duration(time_span(&entries)?.as_nanos())?,
             Form::Decimal => {
                 let scale = varint_of(&entries, 3)?.unwrap_or(0) as i32;
                 self.out.decimal(bytes_of(&entries, 1)?, scale.into())?;
@@ -99,27 +99,98 @@ impl Reader<'_> {
         Ok(entries)
     }
 
+    fn text_or_object(
+        &mut self,
+        text: Option<String>,
+        message: &Message,
+        entries: &[Entry<'_>],
+    ) -> Result<(), DataError> {
+        match text {
+            Some(text) => self.out.scalar(text.as_str()),
+            None => self.object(message, entries),
+        }
+    }
+
+    fn duration(&mut self, nanos: i128) -> Result<(), DataError> {
+        self.out.scalar(format!("{}s", seconds(nanos)).as_str())
+    }
+
+    /// Unpacks an `Any` as Protobuf's JSON mapping does, if the schema has its type.
+    fn any(&mut self, any: &Message, entries: &[Entry<'_>]) -> Result<(), DataError> {
+        let (types, url) = (self.types, bytes_of(entries, 1)?);
+        let name = str::from_utf8(url)
+            .ok()
+            .and_then(|it| it.rsplit('/').next());
+        let Some(index) = name.and_then(|it| types.by_full_name.get(it)) else {
+            return self.object(any, entries);
+        };
+        let (message, parts) = (
+            &types.messages[*index],
+            [Entry::whole(bytes_of(entries, 2)?)],
+        );
+        self.out.open(b'{')?;
+        self.out.key(b"@type")?;
+        self.out.string(url)?;
+        if message.form == Form::Object {
+            let entries = self.merge(message, &parts)?;
+            self.members(message, &entries)?;
+        } else {
+            self.out.key(b"value")?;
+            self.message(message, &parts)?;
+        }
+        self.out.close(b'}')
+    }
+
+    fn object(&mut self, message: &Message, entries: &[Entry<'_>]) -> Result<(), DataError> {
+        self.out.open(b'{')?;
+        self.members(message, entries)?;
+        if let Some(nanos) = (message.form == Form::Span)
+            .then(|| span_nanos(entries))
+            .flatten()
+        {
+            self.out.key(b"duration")?;
+            self.duration(nanos)?;
+        }
+        self.out.close(b'}')
+    }
+
     /// Writes the present and the implicit fields. It visits no other field, because that would
     /// take time without filling the output.
-    fn object(&mut self, message: &Message, mut entries: &[Entry<'_>]) -> Result<(), DataError> {
-        self.out.open(b'{')?;
+    fn members(&mut self, message: &Message, mut entries: &[Entry<'_>]) -> Result<(), DataError> {
         let mut implicit = message.implicit.iter().copied().peekable();
         loop {
             let present = entries.first().map(|it| it.number);
             let next = implicit.next_if(|it| present.is_none_or(|present| *it <= present));
             let Some(number) = next.or(present) else {
-                return self.out.close(b'}');
+                return Ok(());
             };
             let values = with_number(entries, number);
             entries = &entries[values.len()..];
             if let Some(field) = message.field(number) {
-                self.out.key(field.name.as_bytes())?;
-                self.field(field, values)?;
+                self.member(field, values)?;
             } else {
+                self.out.has_unknown_fields = true;
                 self.out.key(format!("#{number}").as_bytes())?;
                 self.list(Kind::Unknown, values)?;
             }
         }
+    }
+
+    fn member(&mut self, field: &Field, values: &[Entry<'_>]) -> Result<(), DataError> {
+        let messages = &self.types.messages;
+        // Only OTLP has such messages, and none contains another, which bounds this recursion.
+        if let Kind::Message(index) = field.kind
+            && messages[index].form == Form::Inline
+        {
+            if field.oneof.is_some() {
+                self.out.key(b"kind")?;
+                self.out.scalar(field.name.as_str())?;
+            }
+            let entries = self.merge(&messages[index], values)?;
+            return self.members(&messages[index], &entries);
+        }
+        self.out.key(field.name.as_bytes())?;
+        self.field(field, values)
     }
 
     fn field(&mut self, field: &Field, values: &[Entry<'_>]) -> Result<(), DataError> {
@@ -214,6 +285,15 @@ impl Reader<'_> {
                     Err(_) => out.scalar(number),
                 }
             }
+            Kind::UnixNanos => {
+                let nanos = u64::from_le_bytes(input.array()?);
+                let since = i64::try_from(nanos).ok().map(SignedDuration::from_nanos);
+                match since.and_then(|it| TimeKind::Timestamp.format(it)) {
+                    Some(text) => out.scalar(text.as_str()),
+                    None => out.scalar(nanos),
+                }
+            }
+            Kind::Hex => out.hex(input.0),
             Kind::String => out.string(input.0),
             Kind::Bytes | Kind::Message(_) | Kind::Unknown => out.base64(input.0),
         }
@@ -223,11 +303,4 @@ impl Reader<'_> {
 fn with_number<'a, 'b>(sorted: &'a [Entry<'b>], number: u32) -> &'a [Entry<'b>] {
     let from = &sorted[sorted.partition_point(|it| it.number < number)..];
     &from[..from.partition_point(|it| it.number == number)]
-}
-
-/// Reads the seconds and nanoseconds of a `Timestamp` or `Duration`.
-fn time_span(entries: &[Entry<'_>]) -> Result<SignedDuration, DataError> {
-    let seconds = SignedDuration::from_secs(varint_of(entries, 1)?.unwrap_or(0) as i64);
-    let nanos = varint_of(entries, 2)?.unwrap_or(0) as i32;
-    Ok(seconds.saturating_add(SignedDuration::from_nanos(nanos.into())))
 }

@@ -27,6 +27,7 @@ pub fn link(files: Vec<syntax::File>, budget: &mut Budget) -> Result<Types, Stri
     };
     for mut file in files {
         linker.types.roots = linker.declare(&mut file.package, file.has_implicit_presence)?;
+        linker.types.top_level.extend(&linker.types.roots);
     }
     linker
         .by_full_name
@@ -72,7 +73,10 @@ impl Linker<'_> {
                 false => built_in::form_of(&message.name),
             };
             let (name, index) = (self.budget.define(&message.name)?, self.unresolved.len());
+            self.budget.charge(2 * name.len())?;
+            self.types.by_full_name.insert(name.clone(), index);
             self.types.messages.push(Message {
+                full_name: name.clone(),
                 fields: Vec::new(),
                 implicit: Vec::new(),
                 nested,

@@ -16,6 +16,10 @@ mod tokens;
 mod built_in;
 mod decode;
 mod link;
+mod well_known;
+
+pub mod otlp;
+pub mod raw;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,8 +1,16 @@
 //! The messages and enums of a schema and its imports, as the decoder needs them.
 
+use std::collections::{HashMap, HashSet};
+
+use thalweg_base::Quoted;
+
+use super::built_in;
 use super::wire::WireType;
 use crate::error::DataError;
 use crate::input::Input;
+
+/// How many messages an error lists.
+const LISTED_MAX: usize = 8;
 
 /// The types refer to each other by index, and may be cyclic.
 #[derive(Default)]
@@ -12,9 +20,13 @@ pub struct Types {
     pub enums: Vec<Vec<(i32, String)>>,
     /// The top-level messages of the schema's own file.
     pub roots: Vec<usize>,
+    /// The top-level messages of all files.
+    pub top_level: Vec<usize>,
+    pub by_full_name: HashMap<String, usize>,
 }
 
 pub struct Message {
+    pub full_name: String,
     /// Sorted by number.
     pub fields: Vec<Field>,
     /// The numbers of the fields that have a value even if they are missing.
@@ -33,6 +45,13 @@ pub enum Form {
     Timestamp,
     Duration,
     Decimal,
+    DateTime,
+    /// As the message that it contains, if the schema has that type.
+    Any,
+    /// As fields of the enclosing message.
+    Inline,
+    /// As an object, with the `duration` from its fields 7 to 8.
+    Span,
 }
 
 pub struct Field {
@@ -60,6 +79,10 @@ pub enum Kind {
     Bool,
     String,
     Bytes,
+    /// Bytes that are shown in hex.
+    Hex,
+    /// A `fixed64` of nanoseconds since 1970.
+    UnixNanos,
     Null,
     Enum(usize),
     Message(usize),
@@ -99,6 +122,63 @@ impl Types {
         }
         Ok(selected)
     }
+
+    /// Finds a message by its full name, or by the end of that. Without a name, it finds the only
+    /// message that no other one uses.
+    pub fn find(&self, name: Option<&str>) -> Result<usize, String> {
+        let name_of = |index: &usize| self.messages[*index].full_name.as_str();
+        let is_declared = |it: &usize| {
+            !built_in::PACKAGES
+                .iter()
+                .any(|of| name_of(it).starts_with(of))
+        };
+        let declared = Vec::from_iter(self.top_level.iter().copied().filter(is_declared));
+        let candidates: Vec<usize> = match name.map(|it| it.trim_start_matches('.')) {
+            Some(name) if self.by_full_name.contains_key(name) => vec![self.by_full_name[name]],
+            Some(name) => {
+                let end = format!(".{name}");
+                let all = 0..self.messages.len();
+                all.filter(|it| name_of(it).ends_with(&end)).collect()
+            }
+            None => {
+                let used = self.used_by_others();
+                declared
+                    .iter()
+                    .copied()
+                    .filter(|it| !used.contains(it))
+                    .collect()
+            }
+        };
+        let (problem, listed) = match (&candidates[..], name) {
+            ([only], _) => return Ok(*only),
+            _ if declared.is_empty() => return Err("it has no message".to_owned()),
+            ([], Some(name)) => (format!("it has no message {}", Quoted(name)), &declared),
+            ([], None) => ("it has several messages".to_owned(), &declared),
+            _ => ("it has several messages".to_owned(), &candidates),
+        };
+        let names = listed.iter().take(LISTED_MAX);
+        let names = Vec::from_iter(names.map(|it| Quoted(name_of(it)).to_string()));
+        let more = if listed.len() > LISTED_MAX {
+            ", ..."
+        } else {
+            ""
+        };
+        Err(format!(
+            "{problem}; name the message of the records: {}{more}",
+            names.join(", ")
+        ))
+    }
+
+    fn used_by_others(&self) -> HashSet<usize> {
+        let mut used = HashSet::new();
+        for (index, message) in self.messages.iter().enumerate() {
+            used.extend(message.fields.iter().filter_map(|field| match field.kind {
+                Kind::Message(other) if other != index => Some(other),
+                _ => None,
+            }));
+        }
+        used
+    }
 }
 
 impl Message {
@@ -111,9 +191,11 @@ impl Message {
 impl Kind {
     pub fn wire_type(self) -> WireType {
         match self {
-            Self::Double | Self::Fixed64 | Self::Sfixed64 => WireType::Fixed64,
+            Self::Double | Self::Fixed64 | Self::Sfixed64 | Self::UnixNanos => WireType::Fixed64,
             Self::Float | Self::Fixed32 | Self::Sfixed32 => WireType::Fixed32,
-            Self::String | Self::Bytes | Self::Message(_) | Self::Unknown => WireType::Delimited,
+            Self::String | Self::Bytes | Self::Hex | Self::Message(_) | Self::Unknown => {
+                WireType::Delimited
+            }
             Self::Int32 | Self::Int64 | Self::Uint32 | Self::Uint64 => WireType::Varint,
             Self::Sint32 | Self::Sint64 | Self::Bool | Self::Null | Self::Enum(_) => {
                 WireType::Varint

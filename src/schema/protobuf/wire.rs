@@ -90,6 +90,15 @@ impl Splitter {
 }
 
 impl<'a> Entry<'a> {
+    /// Wraps the bytes of a message that is no field of another.
+    pub fn whole(bytes: &'a [u8]) -> Self {
+        Self {
+            number: 0,
+            wire_type: WireType::Delimited,
+            bytes,
+        }
+    }
+
     /// Returns the bytes, if the entry has this wire type.
     pub fn bytes_as(&self, wire_type: WireType) -> Result<&'a [u8], DataError> {
         let mismatch = DataError::WireType { field: self.number };

@@ -4,23 +4,25 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::lookup::Key;
 use crate::error::DecodeError;
-use crate::frame::SchemaId;
 use crate::limits::CACHE_BYTES_MAX;
 use crate::schema::Schema;
 
 /// A schema never changes, but a registry that has been emptied uses its ids again.
 const SCHEMA_LIFETIME: Duration = Duration::from_secs(300);
+/// A subject gets new versions.
+const LATEST_LIFETIME: Duration = Duration::from_secs(30);
 const INVALID_LIFETIME: Duration = Duration::from_secs(30);
 const UNAVAILABLE_LIFETIME: Duration = Duration::from_secs(5);
-/// The charge for an entry without its schema. It covers the message of an error.
-const ENTRY_BYTES: usize = 2 << 10;
+/// The charge for an entry without its schema. It covers a subject and the message of an error.
+const ENTRY_BYTES: usize = 3 << 10;
 
 type Found = Result<Arc<Schema>, DecodeError>;
 
 #[derive(Default)]
 pub struct Cache {
-    entries: HashMap<SchemaId, Entry>,
+    entries: HashMap<Key, Entry>,
     bytes: usize,
 }
 
@@ -32,17 +34,18 @@ struct Entry {
 }
 
 impl Cache {
-    pub fn get(&mut self, id: SchemaId, now: Instant) -> Option<Found> {
-        let entry = self.entries.get_mut(&id).filter(|it| now < it.expires_at)?;
+    pub fn get(&mut self, key: &Key, now: Instant) -> Option<Found> {
+        let entry = self.entries.get_mut(key).filter(|it| now < it.expires_at)?;
         entry.used_at = now;
         Some(entry.found.clone())
     }
 
     /// Stores the result of a lookup, and returns the one to use: an expired schema stays in use
     /// while the registry is unavailable.
-    pub fn insert(&mut self, id: SchemaId, found: Found, bytes: usize, now: Instant) -> Found {
-        let expired = self.remove(id).filter(|it| it.found.is_ok());
+    pub fn insert(&mut self, key: Key, found: Found, bytes: usize, now: Instant) -> Found {
+        let expired = self.remove(&key).filter(|it| it.found.is_ok());
         let (found, bytes, lifetime) = match (&found, expired) {
+            (Ok(_), _) if key.id.is_none() => (found, ENTRY_BYTES + bytes, LATEST_LIFETIME),
             (Ok(_), _) => (found, ENTRY_BYTES + bytes, SCHEMA_LIFETIME),
             (Err(DecodeError::Invalid(_)), _) => (found, ENTRY_BYTES, INVALID_LIFETIME),
             (Err(_), Some(expired)) => (expired.found, expired.bytes, SCHEMA_LIFETIME),
@@ -58,7 +61,7 @@ impl Cache {
             expires_at: now + lifetime,
             used_at: now,
         };
-        self.entries.insert(id, entry);
+        self.entries.insert(key, entry);
         found
     }
 
@@ -67,20 +70,20 @@ impl Cache {
         let mut by_use: Vec<_> = self
             .entries
             .iter()
-            .map(|(id, it)| (it.used_at, *id))
+            .map(|(key, it)| (it.used_at, key.clone()))
             .collect();
         by_use.sort_unstable_by_key(|(used_at, _)| *used_at);
-        for (_, id) in by_use {
+        for (_, key) in by_use {
             if self.bytes <= CACHE_BYTES_MAX / 8 * 7 {
                 break;
             }
-            self.remove(id);
+            self.remove(&key);
         }
     }
 
-    fn remove(&mut self, id: SchemaId) -> Option<Entry> {
+    fn remove(&mut self, key: &Key) -> Option<Entry> {
         self.entries
-            .remove(&id)
+            .remove(key)
             .inspect(|it| self.bytes -= it.bytes)
     }
 }
@@ -88,7 +91,14 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SchemaId::Id;
+    use crate::frame::SchemaId;
+
+    fn key(id: i32) -> Key {
+        Key {
+            id: Some(SchemaId::Id(id)),
+            subject: "t-value".into(),
+        }
+    }
 
     #[test]
     fn a_full_cache_drops_the_schemas_that_are_not_in_use() {
@@ -98,10 +108,10 @@ mod tests {
             now += Duration::from_millis(1);
             assert!(
                 cache
-                    .insert(Id(id), Ok(Arc::new(Schema::Json)), 1 << 20, now)
+                    .insert(key(id), Ok(Arc::new(Schema::Json)), 1 << 20, now)
                     .is_ok()
             );
-            assert!(cache.get(Id(1), now).is_some());
+            assert!(cache.get(&key(1), now).is_some());
             assert!(cache.entries.len() < 32);
         }
     }
@@ -114,14 +124,14 @@ mod tests {
         let unknown = Err(DecodeError::Invalid(String::new()));
         assert!(
             cache
-                .insert(Id(1), Ok(Arc::new(Schema::Json)), 0, start)
+                .insert(key(1), Ok(Arc::new(Schema::Json)), 0, start)
                 .is_ok()
         );
 
-        assert!(cache.get(Id(1), later).is_none());
-        assert!(cache.insert(Id(1), down, 0, later).is_ok());
-        assert!(cache.insert(Id(1), unknown, 0, later).is_err());
-        assert!(cache.get(Id(1), later + INVALID_LIFETIME / 2).is_some());
-        assert!(cache.get(Id(1), later + INVALID_LIFETIME).is_none());
+        assert!(cache.get(&key(1), later).is_none());
+        assert!(cache.insert(key(1), down, 0, later).is_ok());
+        assert!(cache.insert(key(1), unknown, 0, later).is_err());
+        assert!(cache.get(&key(1), later + INVALID_LIFETIME / 2).is_some());
+        assert!(cache.get(&key(1), later + INVALID_LIFETIME).is_none());
     }
 }

@@ -2,6 +2,8 @@
 //! its name, which may look like a URL or a file, is never used.
 
 use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -15,8 +17,23 @@ use crate::limits::{
 };
 use crate::schema::{Format, Schema};
 
-/// The time for a schema and all its references.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// What is looked up.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Key {
+    /// `None` for the latest version of the subject.
+    pub id: Option<SchemaId>,
+    /// An id is unique only within a context, which the registry finds by the subject.
+    pub subject: Arc<str>,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.id {
+            Some(id) => write!(f, "schema {id}"),
+            None => write!(f, "subject {}", Quoted(&self.subject)),
+        }
+    }
+}
 
 /// Sends requests to one registry.
 pub trait Transport: Send + Sync {
@@ -38,6 +55,7 @@ pub struct Response {
 #[serde(rename_all = "camelCase")]
 struct Registered {
     schema: String,
+    subject: Option<String>,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
 }
@@ -50,7 +68,9 @@ struct Reference {
 
 pub struct Lookup<'a> {
     transport: &'a dyn Transport,
-    id: SchemaId,
+    key: &'a Key,
+    /// The prefix of the schema's context, such as `:.team:`, which its references share.
+    context: String,
     deadline: Instant,
     /// Whether the text of each reference is in `texts`. If not, it is being resolved.
     visited: HashMap<Reference, bool>,
@@ -60,24 +80,27 @@ pub struct Lookup<'a> {
 }
 
 impl<'a> Lookup<'a> {
+    /// `timeout` is the time for the schema and all its references.
     pub fn run(
         transport: &'a dyn Transport,
-        id: SchemaId,
+        key: &'a Key,
+        timeout: Duration,
         budget: &mut Budget,
     ) -> Result<Schema, DecodeError> {
         let mut lookup = Self {
             transport,
-            id,
-            deadline: Instant::now() + TIMEOUT,
+            key,
+            context: String::new(),
+            deadline: Instant::now() + timeout,
             visited: HashMap::new(),
             texts: Vec::new(),
             bytes: 0,
         };
-        let path = match id {
-            SchemaId::Id(id) => format!("/schemas/ids/{id}"),
-            SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),
-        };
-        let root = lookup.get(&path, &format!("schema {id}"))?;
+        let root = lookup.get_root()?;
+        let qualified = root.subject.as_deref().and_then(|it| it.strip_prefix(":."));
+        if let Some((context, _)) = qualified.and_then(|it| it.split_once(':')) {
+            lookup.context = format!(":.{context}:");
+        }
         let format = match root.schema_type.as_deref() {
             None | Some("AVRO") => Format::Avro,
             Some("PROTOBUF") => Format::Protobuf,
@@ -119,46 +142,81 @@ impl<'a> Lookup<'a> {
         Ok(())
     }
 
-    fn get_reference(&self, reference: &Reference) -> Result<Registered, DecodeError> {
-        let Reference { subject, version } = reference;
-        let (id, quoted) = (self.id, Quoted(subject));
-        self.check(subject.len(), SUBJECT_BYTES_MAX, "bytes in a subject")?;
-        // A server would take these for another path, however they are escaped.
-        if matches!(subject.as_str(), "" | "." | "..") {
-            return Err(self.unusable(&format!("it refers to the subject {quoted}")));
-        }
-        // Old records need their schemas after a soft deletion too.
-        let path = format!(
-            "/subjects/{}/versions/{version}?deleted=true",
-            escape(subject)
-        );
-        self.get(
-            &path,
-            &format!("version {version} of {quoted}, to which schema {id} refers"),
-        )
+    fn get_root(&self) -> Result<Registered, DecodeError> {
+        let (what, subject) = (self.key.to_string(), self.segment(&self.key.subject)?);
+        let path = match self.key.id {
+            None => format!("/subjects/{subject}/versions/latest"),
+            Some(SchemaId::Guid(guid)) => format!("/schemas/guids/{guid}"),
+            Some(SchemaId::Id(id)) => {
+                let response = self.send(&format!("/schemas/ids/{id}?subject={subject}"), &what)?;
+                // Under another naming strategy, the topic's subject does not have the schema.
+                if !matches!(response.status, 400 | 403 | 404 | 422) {
+                    return self.read(response, &what);
+                }
+                format!("/schemas/ids/{id}")
+            }
+        };
+        self.read(self.send(&path, &what)?, &what)
     }
 
-    fn get(&self, path: &str, what: &str) -> Result<Registered, DecodeError> {
-        let message = |why: &str| format!("cannot get {what} from the schema registry: {why}");
-        let left = self.deadline.checked_duration_since(Instant::now());
-        let left = left.ok_or_else(|| Unavailable(message("timeout")))?;
-        let response = self.transport.get(path, left);
-        let Response { status, body } = response.map_err(|why| Unavailable(message(&why)))?;
-        let answer = |advice: &str| message(&format!("it answers with status {status}{advice}"));
-        self.check(body.len(), RESPONSE_BYTES_MAX, "bytes as a response")?;
-        match status {
-            200 => serde_json::from_slice(&body)
-                .map_err(|_| Unavailable(answer(", but no schema; check its URL"))),
-            404 if String::from_utf8_lossy(&body).contains("\"error_code\"") => {
-                Err(Invalid(format!("the schema registry has no {what}")))
-            }
-            300..=399 => Err(Unavailable(answer("; use the URL to which it redirects"))),
-            401 => Err(Unavailable(answer("; check the user and password"))),
-            403 => Err(Invalid(answer("; check the user's rights"))),
-            404 => Err(Invalid(answer("; check the path of its URL"))),
-            408 | 429 | 500.. => Err(Unavailable(answer(""))),
-            _ => Err(Invalid(answer(""))),
+    fn get_reference(&self, reference: &Reference) -> Result<Registered, DecodeError> {
+        let Reference { subject, version } = reference;
+        let context = if subject.starts_with(":.") {
+            ""
+        } else {
+            &self.context
+        };
+        let segment = self.segment(&format!("{context}{subject}"))?;
+        // Old records need their schemas after a soft deletion too.
+        let path = format!("/subjects/{segment}/versions/{version}?deleted=true");
+        let what = format!(
+            "version {version} of {}, to which {} refers",
+            Quoted(subject),
+            self.key
+        );
+        self.read(self.send(&path, &what)?, &what)
+    }
+
+    /// Returns a subject as it is written in a URL.
+    fn segment(&self, subject: &str) -> Result<String, DecodeError> {
+        self.check(subject.len(), SUBJECT_BYTES_MAX, "bytes in a subject")?;
+        // A server would take these for another path, however they are escaped.
+        if matches!(subject, "" | "." | "..") {
+            return Err(self.unusable(&format!("it refers to the subject {}", Quoted(subject))));
         }
+        Ok(escape(subject))
+    }
+
+    fn send(&self, path: &str, what: &str) -> Result<Response, DecodeError> {
+        let left = self.deadline.checked_duration_since(Instant::now());
+        let left = left.ok_or_else(|| unavailable(what, "timeout"))?;
+        let response = self.transport.get(path, left);
+        response.map_err(|why| unavailable(what, &why))
+    }
+
+    /// Only the registry's own "not found" says something about the record. Any other failure may
+    /// be one of the settings, with which good records cannot be decoded either.
+    fn read(&self, response: Response, what: &str) -> Result<Registered, DecodeError> {
+        let Response { status, body } = response;
+        self.check(body.len(), RESPONSE_BYTES_MAX, "bytes as a response")?;
+        let advice = match status {
+            200 => match serde_json::from_slice(&body) {
+                Ok(registered) => return Ok(registered),
+                Err(_) => ", but no schema; check its URL",
+            },
+            404 if is_not_registered(&body) => {
+                return Err(Invalid(format!("the schema registry has no {what}")));
+            }
+            300..=399 => "; use the URL to which it redirects",
+            401 => "; check the token, or the user and password",
+            403 => "; check the user's rights",
+            404 => "; check the path of its URL",
+            _ => "",
+        };
+        Err(unavailable(
+            what,
+            &format!("it answers with status {status}{advice}"),
+        ))
     }
 
     fn check(&self, count: usize, limit: usize, unit: &str) -> Result<(), DecodeError> {
@@ -169,8 +227,22 @@ impl<'a> Lookup<'a> {
     }
 
     fn unusable(&self, why: &str) -> DecodeError {
-        Invalid(format!("schema {} cannot be used: {why}", self.id))
+        Invalid(format!("{} cannot be used: {why}", self.key))
     }
+}
+
+fn unavailable(what: &str, why: &str) -> DecodeError {
+    Unavailable(format!("cannot get {what} from the schema registry: {why}"))
+}
+
+/// Returns whether a 404 is about a subject, version or schema, whose codes are from 40401. For an
+/// unknown path, registries give the code 404 or no JSON.
+fn is_not_registered(body: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Refusal {
+        error_code: u32,
+    }
+    serde_json::from_slice(body).is_ok_and(|it: Refusal| it.error_code != 404)
 }
 
 /// Percent-encodes one segment of a path.

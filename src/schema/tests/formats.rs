@@ -1,7 +1,7 @@
 //! Rare encodings and invalid data of each format.
 
-use super::check;
-use crate::Format::{Avro, Json, Protobuf};
+use super::{check, decode, delimited};
+use crate::schema::Format::{Avro, Json, Protobuf};
 
 #[test]
 fn avro_is_decoded_with_sized_blocks_and_exact_numbers() {
@@ -95,7 +95,7 @@ fn the_types_of_google_and_confluent_need_no_reference() {
     let schema = "message M { confluent.type.Decimal a = 1; google.type.Month b = 2; }";
 
     let data = b"\0\x0a\x05\x0a\x01\x7b\x18\x02\x10\x0c";
-    check(Protobuf, schema, data, r#"{"a":1.23,"b":12}"#);
+    check(Protobuf, schema, data, r#"{"a":1.23,"b":"DECEMBER"}"#);
 }
 
 #[test]
@@ -110,4 +110,116 @@ fn an_invalid_proto_file_is_refused_with_the_reason() {
     check("message M { N n = 1; }", "the type 'N' is not defined");
     check("message M { M a = 1; M b = 1; }", "'M' has field 1 twice");
     check("/*/", "a string or comment has no end");
+}
+
+fn logical(base: &str, name: &str) -> String {
+    format!(r#"{{"type":"{base}","name":"F","size":12,"logicalType":"{name}"}}"#)
+}
+
+#[test]
+fn the_logical_types_of_avro_are_shown_as_their_values() {
+    let long = |mut number: i64| {
+        number = (number << 1) ^ (number >> 63);
+        let mut bytes = Vec::from_iter((0..10).map(|at| (number as u64 >> (7 * at)) as u8 | 0x80));
+        bytes[9] &= 0x7f;
+        bytes
+    };
+    for (base, name, count, expected) in [
+        ("int", "date", 20_779, r#""2026-11-22""#),
+        ("int", "date", -1, r#""1969-12-31""#),
+        ("int", "time-millis", 43_200_500, r#""12:00:00.5""#),
+        ("long", "time-micros", -1, "-1"),
+        (
+            "long",
+            "timestamp-millis",
+            1_795_348_800_500,
+            r#""2026-11-22T12:00:00.5Z""#,
+        ),
+        (
+            "long",
+            "timestamp-nanos",
+            1,
+            r#""1970-01-01T00:00:00.000000001Z""#,
+        ),
+        (
+            "long",
+            "local-timestamp-micros",
+            1_000_000,
+            r#""1970-01-01T00:00:01""#,
+        ),
+        ("long", "timestamp-millis", i64::MAX, "9223372036854775807"),
+    ] {
+        check(Avro, &logical(base, name), &long(count), expected);
+    }
+    check(
+        Avro,
+        &logical("bytes", "big-decimal"),
+        b"\x04\x04\xd2\x04",
+        "12.34",
+    );
+    let duration = [1_u32, 2, 3_500].map(u32::to_le_bytes).concat();
+    check(
+        Avro,
+        &logical("fixed", "duration"),
+        &duration,
+        r#""P1M2DT3.5S""#,
+    );
+}
+
+#[test]
+fn a_record_says_its_type() {
+    let record = |name| format!(r#"{{"type":"record","name":"shop.{name}","fields":[]}}"#);
+    let union = format!("[{},{}]", record("Paid"), record("Refunded"));
+    let file = "package shop; message Paid {} message Refunded { optional int32 order = 1; }";
+    let name = |format, schema, data| decode(format, schema, data).unwrap().type_name.unwrap();
+
+    check(Avro, &union, b"\x02", r#"{"@type":"shop.Refunded"}"#);
+    check(
+        Avro,
+        &format!(r#"["null",{}]"#, record("Paid")),
+        b"\x02",
+        "{}",
+    );
+    assert_eq!(name(Avro, &union, b"\0"), "shop.Paid");
+    assert_eq!(name(Protobuf, file, b"\x02\x02\x08\x07"), "shop.Refunded");
+}
+
+#[test]
+fn an_any_is_unpacked_if_the_schema_has_its_type() {
+    let schema = "message M { google.protobuf.Any a = 1; } message Paid { int32 order = 1; }";
+    let check = |url: &str, expected| {
+        let any = [delimited(1, url.as_bytes()), delimited(2, b"\x08\x07")].concat();
+        check(
+            Protobuf,
+            schema,
+            &[vec![0], delimited(1, &any)].concat(),
+            expected,
+        );
+    };
+
+    check("t/Paid", r#"{"a":{"@type":"t/Paid","order":7}}"#);
+    check("t/Other", r#"{"a":{"type_url":"t/Other","value":"CAc="}}"#);
+    check(
+        "/google.protobuf.Duration",
+        r#"{"a":{"@type":"/google.protobuf.Duration","value":"7s"}}"#,
+    );
+}
+
+#[test]
+fn a_date_time_and_a_day_of_the_week_are_shown_as_text() {
+    let schema = "message M { google.type.DateTime at = 1; google.type.DayOfWeek day = 2; }";
+    let noon = b"\x08\xea\x0f\x10\x0b\x18\x16\x20\x0c".to_vec();
+
+    for (zone, shown) in [
+        (Vec::new(), ""),
+        (delimited(8, b"\x08\x90\x1c"), "+01:00"),
+        (delimited(9, &delimited(1, b"Asia/Tokyo")), "[Asia/Tokyo]"),
+    ] {
+        let data = [
+            b"\0\x10\x07".to_vec(),
+            delimited(1, &[&noon[..], &zone].concat()),
+        ];
+        let expected = format!(r#"{{"at":"2026-11-22T12:00:00{shown}","day":"SUNDAY"}}"#);
+        check(Protobuf, schema, &data.concat(), &expected);
+    }
 }

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use thalweg_base::random::{Random, fuzz_runs};
 
 use super::{decode, delimited};
-use crate::Format;
+use crate::schema::Format;
 
 fn fuzz(format: Format, schema: &[u8], text_of: fn(&[u8]) -> String, data: &[u8]) {
     let mut random = Random::for_fuzz("schemas");
@@ -46,9 +46,13 @@ fn corrupt_avro_gives_json_or_an_error() {
     let schema = br#"{"type":"record","name":"a.R","fields":[
         {"name":"e","type":{"type":"enum","name":"E","symbols":["A","B"]}},
         {"name":"d","type":{"type":"bytes","logicalType":"decimal","scale":38}},
+        {"name":"t","type":{"type":"long","logicalType":"timestamp-millis"}},
+        {"name":"y","type":{"type":"int","logicalType":"date"}},
+        {"name":"b","type":{"type":"bytes","logicalType":"big-decimal"}},
         {"name":"m","type":{"type":"map","values":{"type":"fixed","name":"F","size":1}}},
         {"name":"l","type":{"type":"array","items":["null","R","float","string","int"]}}]}"#;
-    let data = b"\x02\x04\x80\x01\x02\x02kv\0\x08\x02\0\0\0\0\x04abcd\x06\x02s\x08\x7f\0";
+    let data = b"\x02\x04\x80\x01\xff\xff\xff\xff\xff\xff\xff\xff\x7f\x7f\x06\x02\x05\x02\
+        \x02\x02kv\0\x08\x02\0\0\0\0\x06\x02\x05\x02\0\0\x04abcd\x06\x02s\x08\x7f\0";
 
     fuzz(Format::Avro, schema, lossy, data);
 }
@@ -57,7 +61,8 @@ fn corrupt_avro_gives_json_or_an_error() {
 fn corrupt_protobuf_gives_json_or_an_error() {
     let schema = b"syntax='proto3';package google.protobuf;message M{map<sint64,M> m=1;\
         repeated E e=2[packed=true];oneof o{float f=3;string s=4;}Timestamp t=5;Duration d=6;\
-        Value v=7;confluent.type.Decimal c=8;group G=9{bytes b=1;}enum E{A=0;}/*c*/}";
+        Value v=7;confluent.type.Decimal c=8;group G=9{bytes b=1;}enum E{A=0;}/*c*/\
+        Any a=10;google.type.DateTime w=11;}";
     let time = b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\x7f\x10\xff\xff\xff\xff\x07";
     let data = [
         b"\0\x1dabcd\x22\x01s\x4b\x0a\x01b\x4c".to_vec(),
@@ -67,6 +72,8 @@ fn corrupt_protobuf_gives_json_or_an_error() {
         delimited(6, time),
         delimited(7, b"\x32\x04\x0a\x02\x20\x01"),
         delimited(8, b"\x0a\x02\x80\0\x18\x26"),
+        delimited(10, b"\x0a\x12/google.protobuf.M\x12\x03\x22\x01s"),
+        delimited(11, b"\x08\x01\x10\x01\x18\x01\x42\x02\x08\x7f"),
     ];
 
     fuzz(Format::Protobuf, schema, lossy, &data.concat());

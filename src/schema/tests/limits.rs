@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use super::{check, decode, delimited};
 use crate::DECODED_BYTES_MAX;
-use crate::Format::{Avro, Json, Protobuf};
+use crate::schema::Format::{Avro, Json, Protobuf};
 
 const TOO_DEEP: &str = "it is nested more than 64 levels deep";
 const TOO_LARGE: &str = "it needs more than 24 MiB of memory";

@@ -1,20 +1,53 @@
 //! The JSON fields that a read returns beside each record, even if its value is cut before them.
 
+use std::cell::RefCell;
+
 use super::decode::Decoded;
 use super::expression::{split_path, trim};
-use super::field;
+use super::field::{self, EXCERPT_BYTES_MAX, Search};
+use super::otlp::Item;
 use thalweg_base::Quoted;
 
 const COLUMNS_MAX: usize = 12;
 
-/// The path of each column.
+/// The name of each column as it was typed, and its path.
 #[derive(Debug, Default)]
-pub struct Columns(Vec<Vec<String>>);
+pub struct Columns(Vec<(String, Vec<String>)>);
 
 impl Columns {
-    pub fn cells(&self, decoded: &Decoded<'_>) -> Vec<Option<String>> {
-        let values = self.0.iter().map(|path| field::of_record(decoded, path));
-        values.map(|it| it.map(field::excerpt)).collect()
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the JSON text of each column. Of an OTLP record, they show the fields of `item`.
+    pub fn cells(&self, decoded: &Decoded<'_>, item: Option<&Item<'_>>) -> Vec<Option<String>> {
+        let cell_of = |path: &[String]| {
+            let mut of_item = item.into_iter().flat_map(Item::documents);
+            let of_record = || decoded.documents().find_map(|it| cell(&it, path));
+            of_item.find_map(|it| cell(it, path)).or_else(of_record)
+        };
+        self.0.iter().map(|(_, path)| cell_of(path)).collect()
+    }
+}
+
+/// Returns the value at `path`, or an array if the path leads through one to several.
+fn cell(json: &[u8], path: &[String]) -> Option<String> {
+    let values = RefCell::new(Vec::new());
+    let test = |_, value: &[u8]| {
+        let mut values = values.borrow_mut();
+        values.push(field::excerpt(value));
+        // Each value has at least one byte, so this many fill the cell, and the search can end.
+        values.len() > EXCERPT_BYTES_MAX
+    };
+    Search {
+        paths: &[path],
+        test: &test,
+    }
+    .run(json, 1);
+    let mut values = values.into_inner();
+    match values.len() {
+        0 | 1 => values.pop(),
+        _ => Some(field::excerpt(format!("[{}]", values.join(",")).as_bytes())),
     }
 }
 
@@ -26,7 +59,7 @@ impl std::str::FromStr for Columns {
             return Err(format!("there can be at most {COLUMNS_MAX}"));
         }
         let path = |text| match split_path(trim(text)) {
-            Ok((path, "")) => Ok(path),
+            Ok((path, "")) => Ok((trim(text).to_owned(), path)),
             _ => Err(format!("{} is no path like items[0].price", Quoted(text))),
         };
         text.split(',')

@@ -3,11 +3,8 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use serde_json::Value;
-
-use super::expression::trim;
-use super::number::Number;
-use super::text::{Case, unescape};
+use super::field;
+use super::operand::{Operand, Order};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
@@ -21,100 +18,74 @@ pub enum Operator {
 
 #[derive(Debug)]
 pub struct Comparison {
-    operator: Operator,
-    /// The value with its quotes and spaces, which a key or a header may really have.
-    typed: String,
-    /// The value without them.
-    text: String,
-    folded: Vec<u8>,
-    /// A quoted value equals no number, `true`, `false` or `null`.
-    is_quoted: bool,
-    number: Option<Number>,
-    case: Case,
+    pub operator: Operator,
+    /// Several only for `=` and `!=`, which then mean any and none of them.
+    pub operands: Vec<Operand>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outcome {
+    pub is_match: bool,
+    /// Why the value cannot be compared. It may match all the same, by `!=`.
+    pub refusal: Option<&'static str>,
+}
+
+impl Operator {
+    pub fn is_equality(self) -> bool {
+        matches!(self, Self::Equal | Self::NotEqual)
+    }
+
+    /// Returns whether `order` decides the comparison: against it for `!=`, and else for it.
+    fn is_decided_by(self, order: Ordering) -> bool {
+        match self {
+            Self::Equal | Self::NotEqual => order.is_eq(),
+            Self::Greater => order.is_gt(),
+            Self::AtLeast => order.is_ge(),
+            Self::Less => order.is_lt(),
+            Self::AtMost => order.is_le(),
+        }
+    }
 }
 
 impl Comparison {
-    /// `quoted` is the content of the quotes, if `typed` has any.
-    pub fn new(operator: Operator, typed: &str, quoted: Option<String>, case: Case) -> Self {
-        let is_quoted = quoted.is_some();
-        let text = quoted.unwrap_or_else(|| trim(typed).to_owned());
-        let with_hyphen = without_comma(&text).replace('\u{2212}', "-");
-        Self {
-            operator,
-            typed: typed.to_owned(),
-            folded: case.fold(text.as_bytes()).into_owned(),
-            number: Number::parse(with_hyphen.as_bytes()),
-            text,
-            is_quoted,
-            case,
+    /// Compares a JSON value. An array matches if any element does, and `!=` if none is equal.
+    pub fn test_json(&self, value: &[u8]) -> Outcome {
+        if !value.starts_with(b"[") || self.operands.iter().any(|it| it.is_written_as(value)) {
+            return self.test([value], Operand::order_of_json);
         }
+        let elements = field::elements(value).filter_map(field::value);
+        self.test(elements, Operand::order_of_json)
     }
 
-    /// Refuses to order by a value like `1,000` or `80 ms`, which would be compared as text.
-    pub fn check_order(&self) -> Result<(), &'static str> {
-        let is_date = matches!(self.text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', ..]);
-        if self.is_equality() || self.number.is_some() || self.is_quoted || is_date {
-            return Ok(());
-        }
-        Err("< and > take a number like 1234.5, a date like 2026-11-22, or text in quotes")
+    /// Compares a value that has any of these spellings.
+    pub fn test_text<'a>(&self, texts: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
+        self.test(texts, Operand::order_of_text)
     }
 
-    pub fn matches_json(&self, value: &[u8]) -> bool {
-        if let [b'"', content @ .., b'"'] = value {
-            return self.matches_text(&unescape(content));
-        }
-        if !self.is_equality() {
-            return self.accepts(self.numeric_order(value));
-        }
-        let is_equal = match value {
-            b"true" | b"false" | b"null" => {
-                value.eq_ignore_ascii_case(without_comma(&self.text).as_bytes())
+    fn test<'a>(
+        &self,
+        values: impl IntoIterator<Item = &'a [u8]>,
+        order_of: fn(&Operand, &[u8]) -> Order,
+    ) -> Outcome {
+        let is_negated = self.operator == Operator::NotEqual;
+        let (mut is_compared, mut refusal) = (false, None);
+        for value in values {
+            for operand in &self.operands {
+                match order_of(operand, value) {
+                    Ok(Some(order)) if self.operator.is_decided_by(order) => {
+                        return Outcome {
+                            is_match: !is_negated,
+                            refusal: None,
+                        };
+                    }
+                    Ok(_) => is_compared = true,
+                    Err(why) => refusal = Some(why),
+                }
             }
-            _ => {
-                value == self.text.as_bytes() || self.numeric_order(value) == Some(Ordering::Equal)
-            }
-        };
-        self.accepts((is_equal && !self.is_quoted).then_some(Ordering::Equal))
-    }
-
-    pub fn matches_text(&self, text: &[u8]) -> bool {
-        self.accepts(match self.is_equality() {
-            true if text == self.typed.as_bytes() => Some(Ordering::Equal),
-            // Large numbers and decimals often travel as strings.
-            false if self.number.is_some() => {
-                let as_text = || self.is_quoted.then(|| self.text_order(text));
-                self.numeric_order(text).or_else(as_text)
-            }
-            _ => Some(self.text_order(text)),
-        })
-    }
-
-    fn text_order(&self, text: &[u8]) -> Ordering {
-        let folded = self.case.fold(text);
-        match (split_time(&folded), split_time(&self.folded)) {
-            (Some(found), Some(wanted)) => found.cmp(&wanted),
-            _ => folded[..].cmp(&self.folded),
         }
-    }
-
-    fn is_equality(&self) -> bool {
-        matches!(self.operator, Operator::Equal | Operator::NotEqual)
-    }
-
-    fn numeric_order(&self, text: &[u8]) -> Option<Ordering> {
-        let wanted = self.number.as_ref()?;
-        Some(Number::parse(text)?.compare(wanted))
-    }
-
-    /// `order` is `None` for values that differ and have no order.
-    fn accepts(&self, order: Option<Ordering>) -> bool {
-        match self.operator {
-            Operator::Equal => order.is_some_and(Ordering::is_eq),
-            Operator::NotEqual => order.is_none_or(Ordering::is_ne),
-            Operator::Greater => order.is_some_and(Ordering::is_gt),
-            Operator::AtLeast => order.is_some_and(Ordering::is_ge),
-            Operator::Less => order.is_some_and(Ordering::is_lt),
-            Operator::AtMost => order.is_some_and(Ordering::is_le),
+        Outcome {
+            is_match: is_negated,
+            refusal: refusal.filter(|_| !is_compared),
         }
     }
 }
@@ -130,25 +101,7 @@ impl fmt::Display for Comparison {
             Operator::Less => "is less than",
             Operator::AtMost => "is at most",
         };
-        let word = without_comma(&self.text).to_ascii_lowercase();
-        let is_scalar = self.number.is_some() || matches!(&*word, "true" | "false" | "null");
-        if is_scalar && !(self.is_quoted && self.is_equality()) {
-            write!(out, "{verb} {word}")
-        } else {
-            write!(out, "{verb} the text {}", Value::from(&*self.text))
-        }
+        let operands = Vec::from_iter(self.operands.iter().map(Operand::to_string));
+        write!(out, "{verb} {}", operands.join(" or "))
     }
-}
-
-/// Splits a date from its time of day, which may follow a `T` or a space.
-fn split_time(text: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (date, rest) = text.split_at_checked("2026-11-22".len())?;
-    let (separator, time) = rest.split_first()?;
-    let is_date = matches!(date, [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _]);
-    (is_date && b"Tt ".contains(separator)).then_some((date, time))
-}
-
-/// Removes the punctuation that ends a copied line.
-fn without_comma(text: &str) -> &str {
-    text.strip_suffix([',', ';']).unwrap_or(text)
 }

@@ -1,18 +1,26 @@
 //! Decodes binary keys and values into JSON text, before they are searched and cut.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use serde_json::json;
+
 use super::consumer_offsets;
-use thalweg_schema::{DecodeError, Format, Frame, Part, Registry, SchemaId};
+use crate::api::ApiError;
+use thalweg_schema::{Choice, Chosen, DecodeError, Frame, Part, Registry, SchemaId, guess_otlp};
 use thalweg_wire::batch::Record;
 
+/// The path of the name of a record's type.
+pub const TYPE_FIELD: &str = "@type";
 const NO_REGISTRY: &str = "the broker has no console.schema.registry.url";
 
 /// Decodes the records of one request.
 pub struct Decoder {
     is_consumer_offsets: bool,
     schemas: Option<RefCell<thalweg_schema::Decoder>>,
+    /// The formats that the user has chosen for keys and for values.
+    chosen: [Option<Chosen>; 2],
     /// Whether a schema has decoded any key, and any value.
     has_schema: [Cell<bool>; 2],
 }
@@ -32,6 +40,9 @@ pub struct Decoding {
     pub is_cut: bool,
     /// The format from which `json` was decoded.
     pub format: Option<&'static str>,
+    /// Whether only the look of the bytes suggests that format.
+    pub is_guess: bool,
+    pub type_name: Option<String>,
     /// The id in Confluent's framing, if the bytes begin like it.
     pub schema_id: Option<i32>,
     /// Why there is no `json`, although the bytes should have a known format.
@@ -43,16 +54,35 @@ impl Decoder {
         Self {
             is_consumer_offsets: topic == consumer_offsets::TOPIC,
             schemas: None,
+            chosen: [None, None],
             has_schema: Default::default(),
         }
     }
 
-    pub fn with_registry(self, registry: Option<&Arc<Registry>>) -> Self {
-        let schemas = registry
-            .cloned()
-            .map(thalweg_schema::Decoder::for_request)
-            .map(RefCell::new);
-        Self { schemas, ..self }
+    /// Creates a decoder with a registry and the user's choices for keys and for values.
+    pub fn with(
+        topic: &str,
+        registry: Option<&Arc<Registry>>,
+        choices: &[Choice; 2],
+    ) -> Result<Self, ApiError> {
+        let mut schemas =
+            registry.map(|it| thalweg_schema::Decoder::for_request(it.clone(), topic));
+        let mut prepare = |part: Part| {
+            choices[part as usize]
+                .prepare(schemas.as_mut())
+                .map_err(|error| {
+                    let message = format!("the format of {}s: {error}", part.name());
+                    match error {
+                        DecodeError::Invalid(_) => ApiError::bad_request(message),
+                        _ => ApiError::unavailable(message),
+                    }
+                })
+        };
+        Ok(Self {
+            chosen: [prepare(Part::Key)?, prepare(Part::Value)?],
+            schemas: schemas.map(RefCell::new),
+            ..Self::new(topic)
+        })
     }
 
     pub fn decode<'a>(&self, record: &'a Record) -> Decoded<'a> {
@@ -68,6 +98,10 @@ impl Decoder {
 
     /// Chooses the format of `bytes`, which are the key or the value of `record`.
     fn decode_part(&self, record: &Record, part: Part, bytes: &[u8]) -> Decoding {
+        if let Some(chosen) = &self.chosen[part as usize] {
+            let decoded = chosen.decode(bytes).map(|it| it.map(Decoding::from));
+            return decoded.map_or_else(Decoding::failed, Option::unwrap_or_default);
+        }
         if self.is_consumer_offsets {
             let key = record.key.as_deref().unwrap_or_default();
             let json = match part {
@@ -78,7 +112,11 @@ impl Decoder {
             return Decoding::of("consumer_offsets", json.ok_or_else(unknown));
         }
         let Some(frame) = Frame::find(part, bytes, &record.headers) else {
-            return integer(bytes).unwrap_or_default();
+            let guess = guess_otlp(bytes)
+                .map(Decoding::from)
+                .or_else(|| integer(bytes));
+            let foreign = || Frame::foreign(bytes).map(Decoding::failed);
+            return guess.or_else(foreign).unwrap_or_default();
         };
         let (schema_id, integer) = match frame.id {
             SchemaId::Id(id) => (Some(id), integer(bytes)),
@@ -92,30 +130,15 @@ impl Decoder {
 
     /// Decodes with the schema. `integer` is what else the bytes may be.
     fn decode_frame(&self, part: Part, frame: Frame<'_>, integer: Option<Decoding>) -> Decoding {
-        let failed = |why: String| Decoding {
-            error: Some(why),
-            ..Decoding::default()
-        };
+        let failed = Decoding::failed;
         let Some(mut schemas) = self.schemas.as_ref().map(RefCell::borrow_mut) else {
             return integer.unwrap_or_else(|| failed(NO_REGISTRY.to_owned()));
         };
-        let decoded = match integer {
-            Some(_) => schemas.decode_ambiguous(frame),
-            None => schemas.decode(frame),
-        };
         let has_schema = &self.has_schema[part as usize];
-        match decoded {
+        match schemas.decode(frame) {
             Ok(decoded) => {
                 has_schema.set(true);
-                let format = match decoded.format {
-                    Format::Avro => "avro",
-                    Format::Protobuf => "protobuf",
-                    Format::Json => "json_schema",
-                };
-                Decoding {
-                    is_cut: decoded.is_cut,
-                    ..Decoding::of(format, Ok(decoded.text))
-                }
+                decoded.into()
             }
             Err(DecodeError::Unavailable(why)) => failed(why),
             // Beside records with schemas, an id that was not looked up is hardly an integer.
@@ -125,16 +148,57 @@ impl Decoder {
     }
 }
 
+impl Decoded<'_> {
+    /// Returns the JSON in which a path is looked up, in order: the value, the key, where a commit
+    /// has its group and topic, and the name of the value's type.
+    pub fn documents(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        let [key, value] = [&self.key, &self.value].map(|it| it.json.as_deref().map(str::as_bytes));
+        let stored_key = self.record.key.as_deref().filter(|it| it.starts_with(b"{"));
+        let stored = [value.or(self.record.value.as_deref()), key.or(stored_key)];
+        let type_name = self.value.type_name.iter();
+        let type_name = type_name.map(|it| json!({ TYPE_FIELD: it }).to_string().into_bytes());
+        stored
+            .into_iter()
+            .flatten()
+            .map(Cow::from)
+            .chain(type_name.map(Cow::from))
+    }
+}
+
 impl Decoding {
     fn of(format: &'static str, json: Result<String, String>) -> Self {
+        json.map_or_else(Self::failed, |json| Self {
+            json: Some(json),
+            format: Some(format),
+            ..Self::default()
+        })
+    }
+
+    fn failed(why: String) -> Self {
         Self {
-            format: json.is_ok().then_some(format),
-            schema_id: None,
-            is_cut: false,
-            error: json.as_ref().err().cloned(),
-            json: json.ok(),
+            error: Some(why),
+            ..Self::default()
         }
     }
+}
+
+impl From<thalweg_schema::Decoded> for Decoding {
+    fn from(decoded: thalweg_schema::Decoded) -> Self {
+        Self {
+            is_cut: decoded.is_cut,
+            is_guess: decoded.is_guess,
+            type_name: decoded.type_name,
+            ..Self::of(decoded.format, Ok(decoded.text))
+        }
+    }
+}
+
+/// Returns whether `bytes` are not UTF-8, or have other control characters than coloured logs.
+pub fn is_binary(bytes: &[u8]) -> bool {
+    let is_control = |byte: &u8| matches!(byte, 0..=8 | 11 | 12 | 14..=26 | 28..=31 | 127);
+    // Without an early exit, the compiler tests many bytes at a time.
+    let has_control = |chunk: &[u8]| chunk.iter().fold(false, |has, it| has | is_control(it));
+    bytes.chunks(256).any(has_control) || std::str::from_utf8(bytes).is_err()
 }
 
 /// Reads what Kafka's `IntegerSerializer` or `LongSerializer` writes, and names its format.
@@ -147,11 +211,14 @@ pub fn big_endian(bytes: &[u8]) -> Option<(&'static str, i64)> {
 }
 
 /// Decodes an integer, unless its bytes are printable text.
-fn integer(bytes: &[u8]) -> Option<Decoding> {
+pub fn integer(bytes: &[u8]) -> Option<Decoding> {
     let (format, number) = big_endian(bytes)?;
     let is_printable = |it: char| !it.is_control() || it.is_ascii_whitespace();
     let is_text = std::str::from_utf8(bytes).is_ok_and(|it| it.chars().all(is_printable));
-    (!is_text).then(|| Decoding::of(format, Ok(number.to_string())))
+    (!is_text).then(|| Decoding {
+        is_guess: true,
+        ..Decoding::of(format, Ok(number.to_string()))
+    })
 }
 
 #[cfg(test)]
@@ -176,7 +243,7 @@ mod tests {
     fn eight_bytes_beyond_the_lookups_are_an_integer_only_if_no_other_record_had_a_schema() {
         for (status, expected) in [(200, None), (404, Some("int64"))] {
             let registry = Registry::new(Box::new(Strings(status)));
-            let decoder = Decoder::new("t").with_registry(Some(&registry));
+            let decoder = Decoder::with("t", Some(&registry), &Default::default()).unwrap();
 
             let decoded = Vec::from_iter((1..=20).map(|id| {
                 let bytes = [0, 0, 0, 0, id, 4, b'a', b'b'];

@@ -5,7 +5,9 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::decode::{Decoded, Decoding};
+use super::columns::Columns;
+use super::decode::{Decoded, Decoding, integer, is_binary};
+use super::number::Number;
 use super::page::Entry;
 use super::query::Format;
 use crate::api::ApiResponse;
@@ -17,9 +19,9 @@ const HEADERS_MAX: usize = 256;
 /// An upper bound on the JSON around a record, a header or the columns.
 const FRAME_BYTES: usize = 256;
 /// The same around the decoding of a key or value.
-const DECODING_FRAME_BYTES: usize = 128;
+const DECODING_FRAME_BYTES: usize = 192;
 const CSV_HEADING: &str =
-    "partition,offset,timestamp_ms,key,value,headers,key_encoding,value_encoding\r\n";
+    "partition,offset,timestamp_ms,key,value,headers,key_encoding,value_encoding";
 /// A spreadsheet evaluates a cell that begins with one of these, or with its full-width form.
 const FORMULA_STARTS: &str = "=+-@\u{ff1d}\u{ff0b}\u{ff0d}\u{ff20}";
 
@@ -32,6 +34,8 @@ pub struct Content {
     headers: Vec<(String, Option<Field>)>,
     omitted_headers: usize,
     columns: Vec<Option<String>>,
+    /// The main fields of the item of an OTLP record that the columns show.
+    item: Option<String>,
 }
 
 /// A key, a value, or the value of a header.
@@ -56,7 +60,9 @@ impl Content {
                 break;
             };
             free = left.saturating_sub(value.as_ref().map_or(0, Bytes::len));
-            let value = value.as_ref().map(|it| Field::of(it, left));
+            let value = value
+                .as_ref()
+                .map(|it| Field::decoded(it, integer(it).unwrap_or_default(), left));
             headers.push((String::from_utf8_lossy(name).into_owned(), value));
         }
         Self {
@@ -71,11 +77,16 @@ impl Content {
             omitted_headers: record.headers.len() - headers.len(),
             headers,
             columns: Vec::new(),
+            item: None,
         }
     }
 
-    pub fn with_columns(self, columns: Vec<Option<String>>) -> Self {
-        Self { columns, ..self }
+    pub fn with_columns(self, columns: Vec<Option<String>>, item: Option<String>) -> Self {
+        Self {
+            columns,
+            item,
+            ..self
+        }
     }
 
     /// Returns an upper bound on the size of the record in JSON.
@@ -87,9 +98,10 @@ impl Content {
         };
         let names = self.headers.iter().map(|(name, _)| name);
         let texts = self.fields().map(|field| &field.encoded).chain(names);
-        let texts = texts.chain(self.columns.iter().flatten());
+        let texts = texts.chain(self.columns.iter().flatten()).chain(&self.item);
         let decodings = || self.fields().map(|field| &field.decoding);
-        let texts = texts.chain(decodings().flat_map(|it| it.json.iter().chain(&it.error)));
+        let texts = texts
+            .chain(decodings().flat_map(|it| it.json.iter().chain(&it.error).chain(&it.type_name)));
         let decoded = decodings().filter(|it| **it != Decoding::default()).count();
         let bytes: usize = texts.flat_map(|text| text.bytes()).map(escaped).sum();
         let frames = 1 + self.headers.len() + usize::from(!self.columns.is_empty());
@@ -150,6 +162,26 @@ impl Field {
         if self.is_text { "text" } else { "base64" }
     }
 
+    /// Returns the cells of CSV with what the page shows, and with the name of that form.
+    fn csv(&self) -> (String, String) {
+        let (cell, form, is_cut) = match (&self.decoding.json, self.decoding.format) {
+            (Some(json), Some(format)) => (json_cell(json), format, self.is_decoded_truncated),
+            _ if self.is_text && is_binary(self.encoded.as_bytes()) => (
+                csv_cell(&BASE64_STANDARD.encode(&self.encoded)),
+                "base64",
+                self.is_truncated,
+            ),
+            _ => (csv_cell(&self.encoded), self.encoding(), self.is_truncated),
+        };
+        let cut = if is_cut { "truncated " } else { "" };
+        let guessed = if self.decoding.is_guess {
+            "guessed "
+        } else {
+            ""
+        };
+        (cell, format!("{cut}{guessed}{form}"))
+    }
+
     fn json(&self) -> Value {
         let mut field = json!({ self.encoding(): self.encoded, "size": self.size });
         let optional = [
@@ -160,6 +192,8 @@ impl Field {
                 "is_decoded_truncated",
                 json!(self.is_decoded_truncated.then_some(true)),
             ),
+            ("is_guess", json!(self.decoding.is_guess.then_some(true))),
+            ("type_name", json!(self.decoding.type_name)),
             ("schema_id", json!(self.decoding.schema_id)),
             ("decode_error", json!(self.decoding.error)),
         ];
@@ -183,6 +217,9 @@ pub fn json(entry: &Entry<Content>) -> Value {
     if !content.columns.is_empty() {
         record["columns"] = json!(content.columns);
     }
+    if let Some(item) = &content.item {
+        record["item"] = json!(item);
+    }
     if content.omitted_headers > 0 {
         record["omitted_headers"] = content.omitted_headers.into();
     }
@@ -193,14 +230,14 @@ pub fn json(entry: &Entry<Content>) -> Value {
 pub fn export(
     format: Format,
     topic: &str,
+    columns: &Columns,
     records: impl Iterator<Item = Entry<Content>>,
     mut is_whole: bool,
 ) -> ApiResponse {
-    let (content_type, extension, heading) = match format {
-        Format::Csv => ("text/csv; charset=utf-8", "csv", CSV_HEADING),
-        Format::Json | Format::Ndjson => ("application/x-ndjson", "ndjson", ""),
+    let (content_type, extension, mut text) = match format {
+        Format::Csv => ("text/csv; charset=utf-8", "csv", csv_heading(columns)),
+        Format::Json | Format::Ndjson => ("application/x-ndjson", "ndjson", String::new()),
     };
-    let mut text = heading.to_owned();
     for entry in records {
         is_whole &= !entry.content.is_truncated();
         text += &match format {
@@ -216,26 +253,49 @@ pub fn export(
     }
 }
 
+/// The chosen columns come last, so that the others are always at the same positions.
+fn csv_heading(columns: &Columns) -> String {
+    let cells = [CSV_HEADING.to_owned()]
+        .into_iter()
+        .chain(columns.names().map(csv_cell));
+    Vec::from_iter(cells).join(",") + "\r\n"
+}
+
 fn csv_row(entry: &Entry<Content>) -> String {
-    let Content { key, value, .. } = &entry.content;
-    let text = |field: &Option<Field>| csv_cell(field.as_ref().map_or("", |it| &it.encoded));
-    let encoding = |field: &Option<Field>| match field {
-        Some(field) if field.is_truncated => format!("truncated {}", field.encoding()),
-        Some(field) => field.encoding().to_owned(),
-        None => "null".to_owned(),
-    };
+    let content = &entry.content;
+    let [(key, key_form), (value, value_form)] = [&content.key, &content.value].map(|it| {
+        it.as_ref()
+            .map_or((csv_cell(""), "null".to_owned()), Field::csv)
+    });
     let timestamp = (entry.timestamp >= 0).then(|| entry.timestamp.to_string());
     let cells = [
         entry.partition.to_string(),
         entry.offset.to_string(),
         timestamp.unwrap_or_default(),
-        text(key),
-        text(value),
-        csv_cell(&entry.content.headers_json().to_string()),
-        encoding(key),
-        encoding(value),
+        key,
+        value,
+        csv_cell(&content.headers_json().to_string()),
+        key_form,
+        value_form,
     ];
-    cells.join(",") + "\r\n"
+    let columns = content
+        .columns
+        .iter()
+        .map(|it| it.as_deref().map(json_cell).unwrap_or_default());
+    Vec::from_iter(cells.into_iter().chain(columns)).join(",") + "\r\n"
+}
+
+/// Writes a number as one, and a string without its quotes and escapes.
+fn json_cell(json: &str) -> String {
+    if !json.starts_with('+') && Number::parse(json.as_bytes()).is_some() {
+        return json.to_owned();
+    }
+    let text = serde_json::from_str::<String>(json).ok();
+    csv_cell(
+        text.as_deref()
+            .filter(|it| !is_binary(it.as_bytes()))
+            .unwrap_or(json),
+    )
 }
 
 /// Quotes a cell (RFC 4180), with an apostrophe before text that a spreadsheet would evaluate.
@@ -266,6 +326,9 @@ mod tests {
         ] {
             assert_eq!(csv_cell(formula), format!("\"'{formula}\""));
         }
+        assert_eq!(json_cell("-1.5"), "-1.5");
+        assert_eq!(json_cell(r#""\u003d1""#), "\"'=1\"");
+        assert_eq!(json_cell("-1+A1"), "\"'-1+A1\"");
         assert_eq!(csv_cell("a=\",=1"), "\"a=\"\",=1\"");
     }
 

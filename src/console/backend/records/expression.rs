@@ -1,10 +1,13 @@
-//! Parses a search expression as people type it: `NAME`, or `NAME OPERATOR VALUE`.
+//! Parses a search expression as people type it: `NAME` or `NAME OPERATOR VALUE`, or several
+//! of these with `and` between them.
 //!
 //! Syntax of other query languages is refused where it can be told from a name or a value, because
 //! taking it literally would report that nothing matches.
 
 use super::comparison::{Comparison, Operator};
+use super::field::ANY_ELEMENT;
 use super::number::Number;
+use super::operand::Operand;
 use super::text::{Case, unescape};
 
 /// Longer spellings come before their prefixes.
@@ -35,8 +38,16 @@ const QUOTES: [(char, char); 6] = [
 ];
 const UNKNOWN_OPERATOR: &str = "the operators are =, !=, >, >=, < and <=; \
     put a name or value that has such signs in quotes";
-const ONE_CONDITION: &str = "a search takes one condition; \
-    if all of this is one value, put it in quotes";
+const ONLY_AND: &str = "join conditions with and; or joins only the values of = and !=, as in \
+    state = paid or open; if all of this is one value, put it in quotes";
+const AND: [&str; 2] = [" and ", "&&"];
+const OR: [&str; 1] = [" or "];
+pub const CONDITIONS_MAX: usize = 8;
+/// Each element of an array is compared with each value of a condition.
+const VALUES_MAX: usize = 16;
+
+/// Splits text after a path or a name.
+type SplitName = fn(&str) -> Result<(Vec<String>, &str), String>;
 
 #[derive(Debug)]
 pub struct Expression {
@@ -46,25 +57,69 @@ pub struct Expression {
     pub comparison: Option<Comparison>,
 }
 
-impl Expression {
-    pub fn of_field(text: &str, case: Case) -> Result<Self, String> {
-        let (path, rest) = split_path(trim(text))?;
-        let comparison = comparison(rest, case)?;
-        Ok(Self { path, comparison })
-    }
+pub fn of_fields(text: &str, case: Case) -> Result<Vec<Expression>, String> {
+    conditions(text, split_path, case)
+}
 
-    pub fn of_header(text: &str, case: Case) -> Result<Self, String> {
-        let (name, rest) = split_name(trim(text), &[])?;
-        let (path, comparison) = (vec![name], comparison(rest, case)?);
-        Ok(Self { path, comparison })
+pub fn of_headers(text: &str, case: Case) -> Result<Vec<Expression>, String> {
+    conditions(
+        text,
+        |it| split_name(it, &[]).map(|(name, rest)| (vec![name], rest)),
+        case,
+    )
+}
+
+fn conditions(mut text: &str, split: SplitName, case: Case) -> Result<Vec<Expression>, String> {
+    let mut all = Vec::new();
+    loop {
+        if all.len() == CONDITIONS_MAX {
+            return Err(format!("there can be at most {CONDITIONS_MAX} conditions"));
+        }
+        // The first name may contain the word, as in `terms and conditions = true`.
+        let name_alone = split_at_word(text, &AND).next().filter(|_| !all.is_empty());
+        let (path, comparison, next) = match name_alone.map(|it| (split(trim(it.0)), it.1)) {
+            Some((Ok((path, "")), next)) => (path, None, Some(next)),
+            _ => {
+                let (path, rest) = split(trim(text))?;
+                let (comparison, next) = comparison(rest, case)?;
+                (path, comparison, next)
+            }
+        };
+        all.push(Expression { path, comparison });
+        match next {
+            Some(next) => text = next,
+            None => return Ok(all),
+        }
     }
+}
+
+/// Returns the text before and after each occurrence of one of `words`, in any case.
+fn split_at_word<'a>(text: &'a str, words: &[&str]) -> impl Iterator<Item = (&'a str, &'a str)> {
+    text.char_indices()
+        .filter_map(move |(at, _)| Some((&text[..at], after_word(&text[at..], words)?)))
+}
+
+/// Returns the text after one of `words`, if it begins with one. A space stands for any.
+fn after_word<'a>(text: &'a str, words: &[&str]) -> Option<&'a str> {
+    words.iter().find_map(|word| {
+        let mut rest = text.chars();
+        let is_next = |wanted: char| {
+            let is_same = |it: char| it.eq_ignore_ascii_case(&wanted);
+            rest.next()
+                .is_some_and(|it| is_same(it) || (wanted == ' ' && it.is_whitespace()))
+        };
+        word.chars().all(is_next).then_some(rest.as_str())
+    })
 }
 
 /// Returns the comparison with a whole key. Any text can be a key, so none is refused.
 pub fn of_key(text: &str, case: Case) -> Comparison {
     let quoted = split_quoted(trim(text)).ok().flatten();
     let content = quoted.filter(|it| it.1.is_empty()).map(|it| it.0);
-    Comparison::new(Operator::Equal, text, content, case)
+    Comparison {
+        operator: Operator::Equal,
+        operands: vec![Operand::literal(text, content, case)],
+    }
 }
 
 /// Removes white space, and the invisible characters that come with pasted text.
@@ -83,8 +138,9 @@ pub fn split_path(text: &str) -> Result<(Vec<String>, &str), String> {
     loop {
         let name;
         if let Some(inner) = rest.strip_prefix('[').or(rest.strip_prefix(".[")) {
-            (name, rest) = split_index(trim(inner))
-                .ok_or("brackets take an index or a quoted key, like items[0] or a[\"b.c\"]")?;
+            (name, rest) = split_index(trim(inner)).ok_or(
+                "brackets take an index, * or a quoted key, like items[0], items[*] or a[\"b.c\"]",
+            )?;
         } else if let Some(after) = rest.strip_prefix('.') {
             (name, rest) = split_name(after, &['.', '['])?;
         } else {
@@ -99,6 +155,9 @@ fn split_index(text: &str) -> Option<(String, &str)> {
         return Some((key, trim(rest).strip_prefix(']')?));
     }
     let (index, rest) = text.split_once(']')?;
+    if matches!(trim(index), "" | ANY_ELEMENT) {
+        return Some((ANY_ELEMENT.to_owned(), rest));
+    }
     Some((trim(index).parse::<usize>().ok()?.to_string(), rest))
 }
 
@@ -144,46 +203,117 @@ fn split_quoted(text: &str) -> Result<Option<(String, &str)>, String> {
     Err(format!("the closing quote {close} is missing"))
 }
 
-fn comparison(text: &str, case: Case) -> Result<Option<Comparison>, String> {
+/// Parses what follows a name. Returns the text of the next condition too, if there is one.
+fn comparison(text: &str, case: Case) -> Result<(Option<Comparison>, Option<&str>), String> {
+    if let Some(next) = after_spaces(text, &AND) {
+        return Ok((None, Some(next)));
+    }
     let text = trim(text);
     if text.is_empty() {
-        return Ok(None);
+        return Ok((None, None));
     }
     let split = |(sign, operator): (&str, Operator)| Some((operator, text.strip_prefix(sign)?));
-    let (operator, typed) = OPERATORS
+    let (operator, mut rest) = OPERATORS
         .into_iter()
         .find_map(split)
         .ok_or(UNKNOWN_OPERATOR)?;
-    let content = match split_quoted(trim(typed))? {
-        // A line that is copied from indented JSON ends in a comma.
-        Some((content, "" | "," | ";")) => Some(content),
-        Some(_) => return Err(ONE_CONDITION.to_owned()),
-        None => check_unquoted(trim(typed)).map(|()| None)?,
+    let (is_equality, mut operands) = (operator.is_equality(), Vec::new());
+    let next = loop {
+        let Some((content, after)) = split_quoted(trim(rest))? else {
+            let (value, next) = split_unquoted(rest, is_equality && operands.is_empty());
+            operands.extend(unquoted(value, is_equality, case)?);
+            break next;
+        };
+        let typed = rest.strip_suffix(after).unwrap_or(rest);
+        operands.push(Operand::new(typed, Some(content), is_equality, case));
+        match (after_spaces(after, &AND), after_spaces(after, &OR)) {
+            // A line that is copied from indented JSON ends in a comma.
+            _ if matches!(after, "" | "," | ";") => break None,
+            (Some(next), _) => break Some(next),
+            (_, Some(alternative)) if is_equality && !has_operator(first_value(alternative)) => {
+                rest = alternative;
+            }
+            _ => return Err(ONLY_AND.to_owned()),
+        }
     };
-    let comparison = Comparison::new(operator, typed, content, case);
-    comparison.check_order()?;
-    Ok(Some(comparison))
+    // The last operand may be all of the others as one text.
+    if operands.len() > VALUES_MAX + 1 {
+        return Err(format!("or can join at most {VALUES_MAX} values"));
+    }
+    operands.iter().try_for_each(Operand::check_order)?;
+    Ok((Some(Comparison { operator, operands }), next))
 }
 
-/// Refuses the rest of an operator like `=>` or `=~`, and a second condition.
+/// Like `after_word`, after any white space.
+fn after_spaces<'a>(text: &'a str, words: &[&str]) -> Option<&'a str> {
+    let (before, after) = split_at_word(text, words).next()?;
+    trim(before).is_empty().then_some(after)
+}
+
+fn has_operator(text: &str) -> bool {
+    text.char_indices().any(|(at, _)| ends_name(&text[at..]))
+}
+
+/// Returns the text up to the next `and`, or nothing if it begins with a quote.
+fn first_value(text: &str) -> &str {
+    match split_quoted(trim(text)) {
+        Ok(Some(_)) => "",
+        _ => split_at_word(text, &AND).next().map_or(text, |it| it.0),
+    }
+}
+
+/// Splits a value from the next condition. Text like `war and peace` stays one value.
+fn split_unquoted(text: &str, may_be_text: bool) -> (&str, Option<&str>) {
+    let begins_condition = |(before, after): &(&str, &str)| {
+        let name = split_at_word(after, &AND).next().map_or(*after, |it| it.0);
+        !may_be_text || Number::parse(trim(before).as_bytes()).is_some() || has_operator(name)
+    };
+    let split = split_at_word(text, &AND).find(begins_condition);
+    split.map_or((text, None), |(value, next)| (value, Some(next)))
+}
+
+/// Returns the operands of a value without quotes. `this or that` may also be one text.
+fn unquoted(typed: &str, is_equality: bool, case: Case) -> Result<Vec<Operand>, String> {
+    let (mut rest, mut operands) = (trim(typed), Vec::new());
+    check_unquoted(rest)?;
+    let operand = |text: &str| {
+        let quoted = split_quoted(trim(text))
+            .ok()
+            .flatten()
+            .filter(|it| it.1.is_empty());
+        Operand::new(text, quoted.map(|it| it.0), is_equality, case)
+    };
+    while let Some((alternative, after)) = split_at_word(rest, &OR).next() {
+        if !is_equality {
+            return Err(ONLY_AND.to_owned());
+        }
+        operands.push(operand(alternative));
+        rest = after;
+    }
+    if !operands.is_empty() {
+        operands.push(operand(rest));
+    }
+    operands.push(Operand::new(typed, None, is_equality, case));
+    Ok(operands)
+}
+
+/// Refuses the rest of an operator like `=>` or `=~`, and a second condition without `and`.
 fn check_unquoted(value: &str) -> Result<(), &'static str> {
     let begins_value = |it: char| it.is_whitespace() || it.is_ascii_digit() || "\"'-^".contains(it);
     let after_sign = value.strip_prefix(['=', '<', '>', '~', '!']);
     if after_sign.is_some_and(|it| it.starts_with(begins_value)) {
         return Err(UNKNOWN_OPERATOR);
     }
-    let value = value.to_ascii_lowercase();
-    let connectives = [" and ", " or ", "&&", "||", " & ", ", ", "; ", "\n"];
-    let mut splits = connectives.iter().filter_map(|it| value.split_once(it));
-    if splits.any(|(_, second)| second.contains(['=', '<', '>'])) {
-        return Err(ONE_CONDITION);
+    let connectives = [" or ", "||", " & ", ", ", "; ", "\n"];
+    if split_at_word(value, &connectives).any(|(_, second)| second.contains(['=', '<', '>'])) {
+        return Err(ONLY_AND);
     }
     // Text may have these signs, as a URL does, but hardly after a number.
     if let Some((first, rest)) = value.split_once([' ', ',', ';', '&', '|'])
         && Number::parse(first.as_bytes()).is_some()
-        && (rest.contains(['=', '<', '>']) || rest.starts_with("or "))
+        && rest.contains(['=', '<', '>'])
     {
-        return Err(ONE_CONDITION);
+        return Err(ONLY_AND);
     }
     Ok(())
 }

@@ -1,19 +1,148 @@
 //! Finds a field in JSON text without parsing it, so that numbers keep all their digits, and
 //! neither memory nor stack grows with the text. Text after the field is not validated.
 
-use super::decode::Decoded;
+use std::collections::BTreeMap;
 
-const EXCERPT_BYTES_MAX: usize = 200;
+use super::text::unescape;
 
-/// Looks in the value, and else in a decoded key, where a commit has its group and topic.
-pub fn of_record<'a>(decoded: &'a Decoded<'_>, path: &[String]) -> Option<&'a [u8]> {
-    let [key, value] =
-        [&decoded.key, &decoded.value].map(|it| it.json.as_deref().map(str::as_bytes));
-    let value = value.or(decoded.record.value.as_deref());
-    value
-        .into_iter()
-        .chain(key)
-        .find_map(|json| find(json, path))
+/// The part of a path that `[*]` stands for.
+pub const ANY_ELEMENT: &str = "*";
+pub const EXCERPT_BYTES_MAX: usize = 200;
+/// The nesting of the objects and arrays that a search enters.
+const DEPTH_MAX: usize = 64;
+
+/// A set of paths, with one bit for each index.
+pub type PathSet = u8;
+
+/// How many parts of each path lead to the current value.
+type Progress = [usize; PathSet::BITS as usize];
+
+/// Looks for several paths at once.
+///
+/// A path through an array means any element, and all paths through one array must be satisfied by
+/// the same element. A key with dots stands for several parts of a path.
+pub struct Search<'a> {
+    pub paths: &'a [&'a [String]],
+    /// Returns whether a value satisfies the condition of the path with this index.
+    pub test: &'a dyn Fn(usize, &[u8]) -> bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Found {
+    pub existing: PathSet,
+    pub satisfied: PathSet,
+}
+
+impl Found {
+    fn add(&mut self, more: Self) {
+        self.existing |= more.existing;
+        self.satisfied |= more.satisfied;
+    }
+
+    /// Adds the results of `other` for the paths that do not exist here.
+    pub fn or(self, other: Self) -> Self {
+        Self {
+            existing: self.existing | other.existing,
+            satisfied: self.satisfied | (other.satisfied & !self.existing),
+        }
+    }
+}
+
+impl Search<'_> {
+    pub fn run(&self, json: &[u8], wanted: PathSet) -> Found {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        self.visit(json, wanted, Progress::default(), 0)
+    }
+
+    fn indexes(&self, set: PathSet) -> impl Iterator<Item = usize> {
+        (0..self.paths.len()).filter(move |index| set >> index & 1 == 1)
+    }
+
+    /// Searches the value with which `json` begins.
+    fn visit(&self, json: &[u8], wanted: PathSet, progress: Progress, depth: usize) -> Found {
+        let (mut found, mut deeper) = (Found::default(), 0);
+        for index in self.indexes(wanted) {
+            if progress[index] < self.paths[index].len() {
+                deeper |= 1 << index;
+            } else if let Some(value) = value(json) {
+                found.existing |= 1 << index;
+                found.satisfied |= PathSet::from((self.test)(index, value)) << index;
+            }
+        }
+        match json.trim_ascii_start().first() {
+            _ if deeper == 0 || depth == DEPTH_MAX => {}
+            Some(b'{') => found.add(self.visit_object(json, deeper, progress, depth + 1)),
+            Some(b'[') => found.add(self.visit_array(json, deeper, progress, depth + 1)),
+            _ => {}
+        }
+        found
+    }
+
+    fn visit_object(
+        &self,
+        json: &[u8],
+        wanted: PathSet,
+        progress: Progress,
+        depth: usize,
+    ) -> Found {
+        let mut found = Found::default();
+        for (key, value) in members(json) {
+            let (key, mut entering, mut inner) = (unescape(key), 0, progress);
+            for index in self.indexes(wanted & !found.existing) {
+                if let Some(parts) = parts_in(&key, &self.paths[index][progress[index]..]) {
+                    entering |= 1 << index;
+                    inner[index] += parts;
+                }
+            }
+            if entering != 0 {
+                found.add(self.visit(value, entering, inner, depth));
+            }
+            if found.existing == wanted {
+                break;
+            }
+        }
+        found
+    }
+
+    fn visit_array(&self, json: &[u8], wanted: PathSet, progress: Progress, depth: usize) -> Found {
+        let (mut found, mut of_any, mut inner) = (Found::default(), 0, progress);
+        let mut by_position = BTreeMap::<usize, PathSet>::new();
+        for index in self.indexes(wanted) {
+            let part = &self.paths[index][progress[index]];
+            let position = part.parse::<usize>().ok();
+            inner[index] += usize::from(position.is_some() || part == ANY_ELEMENT);
+            match position {
+                Some(position) => *by_position.entry(position).or_default() |= 1 << index,
+                None => of_any |= 1 << index,
+            }
+        }
+        for (position, paths) in by_position {
+            if let Some(element) = elements(json).nth(position) {
+                found.add(self.visit(element, paths, inner, depth));
+            }
+        }
+        for element in elements(json).take_while(|_| of_any != 0) {
+            let here = self.visit(element, of_any, inner, depth);
+            found.existing |= here.existing;
+            if here.satisfied == of_any {
+                found.satisfied |= of_any;
+                break;
+            }
+        }
+        found
+    }
+}
+
+/// Returns how many of the first parts of `path` make up `key`, with dots between them.
+fn parts_in(mut key: &[u8], path: &[String]) -> Option<usize> {
+    for (index, part) in path.iter().enumerate() {
+        key = key.strip_prefix(part.as_bytes())?;
+        if key.is_empty() {
+            return Some(index + 1);
+        }
+        key = key.strip_prefix(b".")?;
+    }
+    None
 }
 
 /// Returns the start of a value, for display.
@@ -23,45 +152,46 @@ pub fn excerpt(value: &[u8]) -> String {
     String::from_utf8_lossy(kept).into_owned() + ellipsis
 }
 
-/// Returns the text of the value at `path`, whose parts are keys or array indexes.
-fn find<'a>(json: &'a [u8], path: &[String]) -> Option<&'a [u8]> {
-    let mut rest = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    for part in path {
-        rest = match rest.trim_ascii_start().split_first()? {
-            (b'{', members) => member(members, part)?,
-            (b'[', elements) => element(elements, part.parse().ok()?)?,
-            _ => return None,
+/// Returns the value with which `json` begins.
+pub fn value(json: &[u8]) -> Option<&[u8]> {
+    Some(split_value(json)?.0)
+}
+
+/// Returns the text from the value of the first member `name` on. The name needs no escapes.
+pub fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    members(object)
+        .find(|it| it.0 == name.as_bytes())
+        .map(|it| it.1)
+}
+
+/// Returns the content of each key, with the text from its value on.
+fn members(object: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    fn split(text: &[u8]) -> Option<(&[u8], &[u8])> {
+        let ([b'"', key @ .., b'"'], rest) = split_value(text)? else {
+            return None;
         };
+        Some((key, rest.trim_ascii_start().strip_prefix(b":")?))
     }
-    Some(split_value(rest)?.0)
+    let (mut first, mut last) = (object.trim_ascii_start().strip_prefix(b"{"), None);
+    // A value is skipped only once the next one is needed.
+    std::iter::from_fn(move || {
+        let member = split(first.take().or_else(|| after_comma(last?))?)?;
+        last = Some(member.1);
+        Some(member)
+    })
 }
 
-fn is_string_of(value: &[u8], expected: &str) -> bool {
-    let [b'"', content @ .., b'"'] = value else {
-        return false;
-    };
-    if !content.contains(&b'\\') {
-        return content == expected.as_bytes();
-    }
-    // The longest escape has six bytes for one, so a longer string is not worth a copy.
-    content.len() <= 6 * expected.len()
-        && serde_json::from_slice::<String>(value).is_ok_and(|text| text == expected)
-}
-
-/// Returns the text from the value of the first member `name` on.
-fn member<'a>(mut members: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    loop {
-        let (key, rest) = split_value(members)?;
-        let value = rest.trim_ascii_start().strip_prefix(b":")?;
-        if is_string_of(key, name) {
-            return Some(value);
-        }
-        members = after_comma(value)?;
-    }
-}
-
-fn element(elements: &[u8], index: usize) -> Option<&[u8]> {
-    (0..index).try_fold(elements, |rest, _| after_comma(rest))
+/// Returns the text from each element of an array on.
+pub fn elements(array: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let first = array.trim_ascii_start().strip_prefix(b"[");
+    let (mut first, mut last) = (
+        first.filter(|it| !it.trim_ascii_start().starts_with(b"]")),
+        None,
+    );
+    std::iter::from_fn(move || {
+        last = first.take().or_else(|| after_comma(last?));
+        last
+    })
 }
 
 /// Skips a value and the comma after it.
@@ -120,9 +250,13 @@ mod tests {
         "id" : 9007199254740993, "a.b": null, "gr\u00fcn": "\u00fc\n",
         "items": [ {"price": 1.10}, {"price": -2e400} ], "none": [] }"#;
 
-    fn found<'a>(json: &'a str, path: &str) -> Option<&'a str> {
-        let value = find(json.as_bytes(), &split_path(path).unwrap().0)?;
-        Some(std::str::from_utf8(value).unwrap())
+    /// Returns the first value at `path`.
+    fn found(json: &str, path: &str) -> Option<String> {
+        let first = std::cell::OnceCell::new();
+        let test = |_, value: &[u8]| first.set(excerpt(value)).is_ok();
+        let paths = &[&split_path(path).unwrap().0[..]];
+        Search { paths, test: &test }.run(json.as_bytes(), 1);
+        first.into_inner()
     }
 
     #[test]
@@ -137,11 +271,14 @@ mod tests {
             ("none", Some("[]")),
             ("none.0", None),
             ("items.2", None),
-            ("items.price", None),
+            ("items.price", Some("1.10")),
+            ("items[*].price", Some("1.10")),
+            ("a.b", Some("null")),
+            ("none[*]", None),
             ("id.x", None),
             ("price", None),
         ] {
-            assert_eq!(found(JSON, path), expected, "{path}");
+            assert_eq!(found(JSON, path).as_deref(), expected, "{path}");
         }
     }
 
@@ -152,5 +289,6 @@ mod tests {
         }
         let deep = format!(r#"{{"a": {}"#, "[".repeat(1 << 20));
         assert_eq!(found(&deep, "a"), None);
+        assert_eq!(found(&deep, "a.b"), None);
     }
 }

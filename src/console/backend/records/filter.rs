@@ -1,18 +1,17 @@
 //! Selects the records of a search. Every criterion takes time linear in the size of a record.
 
-use std::cell::{Cell, OnceCell};
-
 use memchr::memmem::Finder;
 use regex_automata::Input;
 use regex_automata::dfa::{Automaton, StartKind, dense};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::comparison::Comparison;
-use super::decode::{Decoded, big_endian};
-use super::expression::{self, Expression};
-use super::field;
+use super::condition::{Condition, Fields};
+use super::decode::{Decoded, Decoding, big_endian, is_binary};
+use super::expression;
+use super::otlp::Item;
 use super::text::{Case, unescape};
 use crate::api::{ApiError, ApiRequest};
 
@@ -37,17 +36,16 @@ pub struct Filter {
     /// A DFA, because an NFA takes time for each of its states at each byte, and the budget is
     /// checked only between records.
     regex: Option<dense::DFA<Vec<u32>>>,
-    header: Option<Condition>,
-    field: Option<Condition>,
+    headers: Vec<Condition>,
+    fields: Fields,
     key: Option<Comparison>,
     case: Case,
-    undecoded_records: Cell<u64>,
 }
 
-struct Condition {
-    expression: Expression,
-    /// The first value that a record had there. Without one, the name is probably misspelt.
-    sample: OnceCell<String>,
+/// A record that a filter has selected.
+pub struct Selected<'a> {
+    /// The first data point, log record or span that matches, if the value is OTLP.
+    pub item: Option<Item<'a>>,
 }
 
 impl Criteria {
@@ -89,35 +87,35 @@ impl Criteria {
         let case = self.case;
         let finder = |text: &str| Finder::new(&case.fold(text.as_bytes())).into_owned();
         let regex = |text| compile_regex(text, case);
-        let header = |text| Condition::new("header", Expression::of_header(text, case));
-        let field = |text| Condition::new("field", Expression::of_field(text, case));
+        let parse = |name, text: &Option<String>, parse: fn(&str, Case) -> Result<_, String>| {
+            let parsed = text.as_deref().map_or(Ok(Vec::new()), |it| parse(it, case));
+            parsed.map_err(|why| ApiError::bad_request(format!("parameter {name}: {why}")))
+        };
+        let headers = parse("header", &self.header, expression::of_headers)?.into_iter();
         Ok(Filter {
             contains: self.contains.as_deref().map(finder),
             regex: self.regex.as_deref().map(regex).transpose()?,
-            header: self.header.as_deref().map(header).transpose()?,
-            field: self.field.as_deref().map(field).transpose()?,
+            headers: headers.map(|it| Condition::new("header", it)).collect(),
+            fields: Fields::new(parse("field", &self.field, expression::of_fields)?),
             key: self.key.as_deref().map(|it| expression::of_key(it, case)),
             case,
-            undecoded_records: Cell::new(0),
         })
     }
 }
 
 impl Filter {
-    pub fn matches(&self, decoded: &Decoded<'_>) -> bool {
-        let Decoded { record, key, value } = decoded;
-        if [key, value]
-            .iter()
-            .any(|it| it.error.is_some() || it.is_cut)
-        {
-            self.undecoded_records.set(self.undecoded_records() + 1);
-        }
+    pub fn select<'a>(&self, decoded: &'a Decoded<'_>) -> Option<Selected<'a>> {
+        let Decoded { record, key, .. } = decoded;
         let has_key = |wanted: &Comparison| {
             // An integer is not decoded as one if its bytes happen to be text, or name a schema.
             let integer = record.key.as_deref().and_then(big_endian);
-            record.key.iter().any(|it| wanted.matches_text(it))
-                || integer.is_some_and(|it| wanted.matches_json(it.1.to_string().as_bytes()))
-                || key.json.iter().any(|it| wanted.matches_json(it.as_bytes()))
+            let mut as_json = key
+                .json
+                .iter()
+                .cloned()
+                .chain(integer.map(|it| it.1.to_string()));
+            wanted.test_text(record.key.as_deref()).is_match
+                || as_json.any(|it| wanted.test_json(it.as_bytes()).is_match)
         };
         let contains = |finder: &Finder<'_>| {
             any_text(decoded, |text| finder.find(&self.case.fold(text)).is_some())
@@ -126,88 +124,64 @@ impl Filter {
             let search = |text: &[u8]| regex.try_search_fwd(&Input::new(text).earliest(true));
             any_text(decoded, |text| matches!(search(text), Ok(Some(_))))
         };
-        // Both conditions see every record, so that a missing sample means what it says.
-        let has_header = self
-            .header
+        // All conditions see every record, so that a missing sample means what it says.
+        let headers = self
+            .headers
             .iter()
-            .all(|it| it.matches_header(decoded, self.case));
-        let has_field = self.field.iter().all(|it| it.matches_field(decoded));
-        has_header
-            && has_field
+            .filter(|it| it.matches_header(decoded, self.case));
+        let has_headers = headers.count() == self.headers.len();
+        let (has_fields, item) = self.fields.matches(decoded);
+        let is_match = has_headers
+            && has_fields
             && self.key.as_ref().is_none_or(has_key)
             && self.contains.as_ref().is_none_or(contains)
-            && self.regex.as_ref().is_none_or(has_match)
+            && self.regex.as_ref().is_none_or(has_match);
+        is_match.then_some(Selected { item })
+    }
+
+    /// Says why a record may match although it is not selected: it is not decoded, or not whole.
+    pub fn why_undecoded<'a>(&self, decoded: &'a Decoded<'_>) -> Option<&'a str> {
+        let Decoded { record, key, value } = decoded;
+        let searches_value =
+            self.contains.is_some() || self.regex.is_some() || !self.fields.conditions.is_empty();
+        // Many topics have hashes as keys, which matter only to a search for a key.
+        reason(value, record.value.as_deref().filter(|_| searches_value))
+            .or_else(|| reason(key, record.key.as_deref().filter(|_| self.key.is_some())))
     }
 
     /// Says how the expressions were understood, and whether any record had their names.
     pub fn conditions(&self) -> Value {
-        let field = self.field.iter().map(|it| it.json("field"));
-        field
-            .chain(self.header.iter().map(|it| it.json("header")))
-            .collect()
+        self.all_conditions().map(Condition::json).collect()
     }
 
-    /// Returns how many records could be searched only as bytes, although they have a format.
-    pub fn undecoded_records(&self) -> u64 {
-        self.undecoded_records.get()
-    }
-}
-
-impl Condition {
-    fn new(parameter: &str, parsed: Result<Expression, String>) -> Result<Self, ApiError> {
-        let invalid = |why| ApiError::bad_request(format!("parameter {parameter}: {why}"));
-        Ok(Self {
-            expression: parsed.map_err(invalid)?,
-            sample: OnceCell::new(),
-        })
+    /// Returns the reason if a condition could not be compared with any of the values there.
+    pub fn refusal(&self) -> Option<String> {
+        self.all_conditions().find_map(Condition::refusal)
     }
 
-    fn matches_header(&self, decoded: &Decoded<'_>, case: Case) -> bool {
-        let Expression { path, comparison } = &self.expression;
-        let name = case.fold(path[0].as_bytes());
-        let headers = decoded.record.headers.iter();
-        headers
-            .filter(|it| case.fold(&it.0) == name)
-            .any(|(_, value)| {
-                self.keep_sample(value.as_deref().unwrap_or(b"null"));
-                comparison.as_ref().is_none_or(|wanted| match value {
-                    Some(text) => wanted.matches_text(text),
-                    None => wanted.matches_json(b"null"),
-                })
-            })
-    }
-
-    fn matches_field(&self, decoded: &Decoded<'_>) -> bool {
-        let Expression { path, comparison } = &self.expression;
-        let Some(found) = field::of_record(decoded, path) else {
-            return false;
-        };
-        self.keep_sample(found);
-        comparison.as_ref().is_none_or(|it| it.matches_json(found))
-    }
-
-    fn keep_sample(&self, value: &[u8]) {
-        self.sample.get_or_init(|| field::excerpt(value));
-    }
-
-    fn json(&self, parameter: &str) -> Value {
-        let Expression { path, comparison } = &self.expression;
-        json!({
-            "parameter": parameter,
-            "path": path,
-            "meaning": comparison.as_ref().map_or("exists".to_owned(), Comparison::to_string),
-            "sample": self.sample.get(),
-        })
+    fn all_conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.fields.conditions.iter().chain(&self.headers)
     }
 }
 
-/// Returns the key and the value, and then their decoded forms.
-fn texts<'a>(decoded: &'a Decoded<'_>) -> [Option<&'a [u8]>; 4] {
+/// Says why a key or value is not decoded. `searched` has its bytes, if the search looks at them.
+fn reason<'a>(decoding: &'a Decoding, searched: Option<&[u8]>) -> Option<&'a str> {
+    match (&decoding.error, &decoding.json) {
+        (Some(why), _) => Some(why),
+        _ if decoding.is_cut => Some("its JSON is longer than 2 MiB, and the rest is not searched"),
+        (None, None) if searched.is_some_and(is_binary) => Some("it is binary; choose its format"),
+        _ => None,
+    }
+}
+
+/// Returns the key and the value, their decoded forms, and the name of the value's type.
+fn texts<'a>(decoded: &'a Decoded<'_>) -> [Option<&'a [u8]>; 5] {
     [
         decoded.record.key.as_deref(),
         decoded.record.value.as_deref(),
         decoded.key.json.as_deref().map(str::as_bytes),
         decoded.value.json.as_deref().map(str::as_bytes),
+        decoded.value.type_name.as_deref().map(str::as_bytes),
     ]
 }
 

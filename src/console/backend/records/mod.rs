@@ -4,10 +4,14 @@
 //! fetches, `decode` turns binary formats into JSON, `filter` selects, `page` keeps a bounded
 //! result, and `encode` formats it. The server keeps nothing between reads: `cursor` has the
 //! positions. `backward` drives the scanner from the newest records. `produce` writes records.
+//!
+//! A search `expression` becomes a `condition`. `field` and `otlp` find its values in a record, and
+//! `comparison` and `operand` compare them.
 
 mod backward;
 mod columns;
 mod comparison;
+mod condition;
 mod consumer_offsets;
 mod cursor;
 mod decode;
@@ -16,6 +20,8 @@ mod expression;
 mod field;
 mod filter;
 mod number;
+mod operand;
+mod otlp;
 mod page;
 mod produce;
 mod query;
@@ -23,6 +29,7 @@ mod read;
 mod scanner;
 mod slots;
 mod starts;
+mod temporal;
 mod text;
 
 use std::sync::Arc;
@@ -43,7 +50,8 @@ const SLOT_WAIT: Duration = Duration::from_secs(1);
 /// Returns the limit on the decompressed size of a batch, which depends on the broker's memory.
 pub type DecompressionLimit = fn(batch: &[u8]) -> usize;
 
-/// Answers a request for `topics/TOPIC/records`. It blocks for up to the 30 s of a search.
+/// Answers a request for `topics/TOPIC/records`, or for `read` below it, which is a GET with
+/// schema files in its body. It blocks for up to the 30 s of a search.
 pub fn respond(
     request: &ApiRequest,
     admin: &Admin,
@@ -51,12 +59,14 @@ pub fn respond(
     limit: DecompressionLimit,
     registry: Option<&Arc<Registry>>,
 ) -> Result<ApiResponse, ApiError> {
+    let read = || get(&Query::parse(request)?, admin, topic, limit, registry);
     match request.method {
-        Method::Get => get(&Query::parse(request)?, admin, topic, limit, registry),
+        Method::Get => read(),
+        Method::Post if request.is_read_of_records() => read(),
         Method::Post if !request.query.is_empty() => Err(ApiError::bad_request(
             "a POST takes no parameters; each record may have a field partition",
         )),
-        Method::Post => produce::respond(&request.body, admin, topic),
+        Method::Post => produce::respond(&request.body, admin, topic, registry),
         Method::Delete => Err(ApiError::not_found("records cannot be deleted here")),
     }
 }

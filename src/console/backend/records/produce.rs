@@ -1,6 +1,6 @@
 //! Writes the records of a request's body, with acks=all.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -10,6 +10,7 @@ use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
 use thalweg_client::Admin;
 use thalweg_client::producer::{ProducerPool, ProducerRecord};
+use thalweg_schema::{Decoder, Frame, Part, Registry};
 
 const RECORDS_MAX: usize = 10_000;
 const RECORD_FIELDS: &[&str] = &["key", "value", "headers", "partition", "timestamp_ms"];
@@ -21,18 +22,31 @@ const PAYLOAD_FIELDS: &[&str] = &[
     "decoded",
     "decoded_as",
     "is_decoded_truncated",
+    "is_guess",
+    "type_name",
     "schema_id",
     "decode_error",
 ];
 
 static PRODUCERS: LazyLock<ProducerPool> = LazyLock::new(ProducerPool::default);
 
-pub fn respond(body: &[u8], admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
-    let records = parse(body).map_err(ApiError::bad_request)?;
+pub fn respond(
+    body: &[u8],
+    admin: &Admin,
+    topic: &str,
+    registry: Option<&Arc<Registry>>,
+) -> Result<ApiResponse, ApiError> {
+    let (records, checks_schema) = parse(body).map_err(ApiError::bad_request)?;
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     for partition in records.iter().filter_map(|record| record.partition) {
         let exists = cluster.check_partition(partition);
         exists.map_err(|failure| ApiError::not_found(failure.message))?;
+    }
+    let warning =
+        registry.and_then(|it| warning(&records, Decoder::for_request(it.clone(), topic)));
+    if let Some(warning) = warning.as_ref().filter(|_| checks_schema) {
+        let message = format!("{warning}; to write it all the same, leave out check_schema");
+        return Err(ApiError::new(409, "topic_has_schema", message));
     }
     if let Err(failure) = PRODUCERS.send(cluster, &records) {
         let mut error = api_error(failure);
@@ -45,7 +59,33 @@ pub fn respond(body: &[u8], admin: &Admin, topic: &str) -> Result<ApiResponse, A
     let written = records.iter().filter_map(|record| record.written());
     let written = written.map(|it| json!({ "partition": it.0, "offset": it.1.to_string() }));
     let written: Value = written.collect();
-    Ok(ApiResponse::Json(json!({ "records": written })))
+    let mut response = json!({ "records": written });
+    if let Some(warning) = warning {
+        response["warning"] = warning.into();
+    }
+    Ok(ApiResponse::Json(response))
+}
+
+/// Returns a warning if a key or value names no schema, although the topic has one for it.
+fn warning(records: &[ProducerRecord], mut decoder: Decoder) -> Option<String> {
+    let is_plain = |part, record: &ProducerRecord| {
+        let data = if part == Part::Key {
+            &record.key
+        } else {
+            &record.value
+        };
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_bytes(), value.as_deref()));
+        let headers = Vec::from_iter(headers);
+        let is_framed =
+            |it| Frame::find(part, it, &headers).is_some() || Frame::foreign(it).is_some();
+        data.as_deref().is_some_and(|it| !is_framed(it))
+    };
+    let parts = [Part::Value, Part::Key].into_iter();
+    let mut plain = parts.filter(|part| records.iter().any(|it| is_plain(*part, it)));
+    plain.find_map(|part| decoder.warning_about_text(part))
 }
 
 /// Lists the acknowledged records, like `0-3, 7`.
@@ -59,17 +99,23 @@ fn written_indexes(records: &[ProducerRecord]) -> String {
     runs.collect::<Vec<_>>().join(", ")
 }
 
-fn parse(body: &[u8]) -> Result<Vec<ProducerRecord>, String> {
+/// Returns the records, and whether a warning about the topic's schema is to stop them.
+fn parse(body: &[u8]) -> Result<(Vec<ProducerRecord>, bool), String> {
     let body: Value = serde_json::from_slice(body).map_err(|it| format!("invalid JSON: {it}"))?;
     // A `partition` beside `records` must not be ignored.
-    check_fields(&body, &["records"]).map_err(|why| format!("the body: {why}"))?;
+    check_fields(&body, &["records", "check_schema"]).map_err(|why| format!("the body: {why}"))?;
     let records = body["records"].as_array();
     let records = records.filter(|records| (1..=RECORDS_MAX).contains(&records.len()));
     let records = records.ok_or(format!(
         "the body must be {{\"records\": [...]}}, with 1 to {RECORDS_MAX} records"
     ))?;
     let parse = |(index, it)| record_of(index, it).map_err(|why| format!("record {index}: {why}"));
-    (0..).zip(records).map(parse).collect()
+    let records = (0..).zip(records).map(parse).collect::<Result<_, _>>()?;
+    match body["check_schema"] {
+        Value::Null => Ok((records, false)),
+        Value::Bool(checks_schema) => Ok((records, checks_schema)),
+        _ => Err("check_schema must be true or false".to_owned()),
+    }
 }
 
 /// Reads the record at `index` of the request, counting from 0.

@@ -4,12 +4,16 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::columns::Columns;
 use super::cursor::Cursor;
 use super::filter::Criteria;
-use crate::api::{ApiError, ApiRequest};
+use crate::api::{ApiError, ApiRequest, Method};
+use crate::backend::body::{Body, invalid};
 use thalweg_client::offsets::IsolationLevel;
 use thalweg_client::values::time::parse_time;
+use thalweg_schema::{Choice, Part};
 
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 1_000;
@@ -26,7 +30,8 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 const BROWSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const PARAMETERS: &str = "partition from cursor limit contains regex header field isolation tail \
-    format budget_ms value_bytes key ignore_case order columns";
+    format budget_ms value_bytes key ignore_case order columns key_format value_format \
+    key_message value_message";
 
 /// Where a read without a cursor begins, in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +59,8 @@ pub struct Query {
     pub limit: usize,
     pub criteria: Criteria,
     pub columns: Columns,
+    /// The formats of keys and of values.
+    pub choices: [Choice; 2],
     pub isolation: IsolationLevel,
     pub is_tail: bool,
     /// Whether to read the records before `start`, newest first.
@@ -95,6 +102,7 @@ impl Query {
             limit: within(request, "limit", 1..=records_max)?.unwrap_or(records),
             criteria: Criteria::parse(request)?,
             columns: request.parameter("columns")?.unwrap_or_default(),
+            choices: choices(request)?,
             isolation: isolation(request)?,
             is_tail,
             is_backward,
@@ -139,6 +147,31 @@ fn given_parameters(request: &ApiRequest) -> Result<ApiRequest, ApiError> {
     let mut given = request.clone();
     given.query.retain(|_, value| !value.is_empty());
     Ok(given)
+}
+
+/// Reads the formats from the parameters, and the texts of schema files from the body of a POST.
+fn choices(request: &ApiRequest) -> Result<[Choice; 2], ApiError> {
+    let body = Body::parse(if request.method == Method::Post {
+        &request.body
+    } else {
+        &[]
+    })?;
+    body.allow_only(&["key_schema", "value_schema"])?;
+    let choice = |part: Part| -> Result<Choice, ApiError> {
+        let name = |suffix| format!("{}_{suffix}", part.name());
+        let files = match body.get(&name("schema")) {
+            None => Ok(Vec::new()),
+            Some(Value::String(text)) => Ok(vec![text.clone()]),
+            Some(texts) => serde_json::from_value(texts.clone()),
+        };
+        let expected = "the text of a .proto or .avsc file, or an array of such texts";
+        Ok(Choice {
+            format: request.parameter(&name("format"))?.unwrap_or_default(),
+            message: request.parameter(&name("message"))?.unwrap_or_default(),
+            files: files.map_err(|_| invalid(&name("schema"), expected))?,
+        })
+    };
+    Ok([choice(Part::Key)?, choice(Part::Value)?])
 }
 
 fn within(

@@ -1,5 +1,6 @@
 //! Runs one read: a page of a browse or search, a poll of a tail, or an export.
 
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use super::backward;
 use super::cursor::Cursor;
 use super::decode::Decoder;
 use super::encode::{self, Content};
+use super::filter::Filter;
 use super::page::{Keep, Page};
 use super::query::{Format, Query, Start};
 use super::scanner::{Ranges, Scanner, Select, Sink};
@@ -32,6 +34,44 @@ struct Outcome {
     remaining: u64,
 }
 
+/// Decodes and filters records, and counts those that are not decoded.
+struct Selector<'a> {
+    query: &'a Query,
+    decoder: Decoder,
+    filter: Filter,
+    undecoded_records: Cell<u64>,
+    first_undecoded: OnceCell<Value>,
+}
+
+impl<'a> Selector<'a> {
+    fn new(query: &'a Query, decoder: Decoder, filter: Filter) -> Self {
+        Self {
+            query,
+            decoder,
+            filter,
+            undecoded_records: Cell::new(0),
+            first_undecoded: OnceCell::new(),
+        }
+    }
+
+    fn select(&self, partition: i32, record: &Record) -> Option<(Content, usize)> {
+        let decoded = self.decoder.decode(record);
+        if let Some(reason) = self.filter.why_undecoded(&decoded) {
+            self.undecoded_records.set(self.undecoded_records.get() + 1);
+            self.first_undecoded.get_or_init(|| {
+                let offset = record.offset.to_string();
+                json!({ "partition": partition, "offset": offset, "reason": reason })
+            });
+        }
+        let item = self.filter.select(&decoded)?.item;
+        let cells = self.query.columns.cells(&decoded, item.as_ref());
+        let item = item.map(|it| it.summary());
+        let content = Content::of(decoded, self.query.value_bytes).with_columns(cells, item);
+        let bytes = content.encoded_bytes();
+        Some((content, bytes))
+    }
+}
+
 pub fn respond(
     query: &Query,
     admin: &Admin,
@@ -42,52 +82,59 @@ pub fn respond(
     let filter = query.criteria.compile()?;
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
+    let decoder = Decoder::with(topic, registry, &query.choices)?;
+    let selector = Selector::new(query, decoder, filter);
     let mut scanner = Scanner::new(cluster, query, limit);
     if query.is_backward && registry.is_some() {
         scanner.time_max = scanner.time_max.max(BACKWARD_TIME_WITH_REGISTRY);
     }
-    let decoder = Decoder::new(topic).with_registry(registry);
-    let select = |record: &Record| {
-        let decoded = Some(decoder.decode(record)).filter(|it| filter.matches(it))?;
-        let cells = query.columns.cells(&decoded);
-        let content = Content::of(decoded, query.value_bytes).with_columns(cells);
-        let bytes = content.encoded_bytes();
-        Some((content, bytes))
-    };
+    let select = |partition, record: &Record| selector.select(partition, record);
     let outcome = read(query, &select, &mut cursor, &mut scanner).map_err(api_error)?;
     let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
     let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
     let mut records = Vec::from_iter(outcome.page.into_oldest_first());
+    // A part of the topic is no reason to refuse: later records may have other types.
+    let is_all = is_complete && query.cursor.is_none() && !query.is_tail;
+    let refusal = selector.filter.refusal();
+    if let Some(why) = refusal.filter(|_| is_all && records.is_empty()) {
+        return Err(ApiError::new(400, "incomparable", why));
+    }
     if query.is_backward {
         records.reverse();
     }
     let records = records.into_iter();
     if query.format != Format::Json {
-        let may_lack_matches = !query.criteria.is_empty() && filter.undecoded_records() > 0;
-        let is_whole = (is_complete || has_all) && !may_lack_matches;
-        return Ok(encode::export(query.format, topic, records, is_whole));
+        let may_lack_matches = !query.criteria.is_empty() && selector.undecoded_records.get() > 0;
+        let has_ended = is_complete && scanner.uncommitted_offsets == 0;
+        let is_whole = (has_ended || has_all) && !may_lack_matches;
+        let file = encode::export(query.format, topic, &query.columns, records, is_whole);
+        return Ok(file);
     }
-    let records = records.map(|it| encode::json(&it));
     let unavailable = scanner.unavailable.iter();
     let unavailable = unavailable.map(|it| json!({ "partition": it.0, "message": it.1 }));
-    let progress = match outcome.remaining {
-        0 => 1.0,
-        remaining => cursor.covered as f64 / (cursor.covered as f64 + remaining as f64),
-    };
     let mut response = json!({
         "cursor": cursor.encode(),
         "is_complete": is_complete,
         "skipped": outcome.skipped.to_string(),
         "scanned_records": scanner.scanned_records,
         "scanned_bytes": scanner.scanned_bytes,
-        "progress": progress,
-        "conditions": filter.conditions(),
-        "undecoded_records": filter.undecoded_records(),
+        "progress": progress(cursor.covered, outcome.remaining),
+        "conditions": selector.filter.conditions(),
+        "undecoded_records": selector.undecoded_records.get(),
+        "first_undecoded": selector.first_undecoded.get(),
+        "offsets_behind_open_transaction": scanner.uncommitted_offsets.to_string(),
         "unavailable_partitions": unavailable.collect::<Value>(),
     });
     // The macro would copy them.
-    response["records"] = records.collect();
+    response["records"] = records.map(|it| encode::json(&it)).collect();
     Ok(ApiResponse::Json(response))
+}
+
+fn progress(covered: u64, remaining: u64) -> f64 {
+    match remaining {
+        0 => 1.0,
+        _ => covered as f64 / (covered as f64 + remaining as f64),
+    }
 }
 
 /// Reads from `cursor` on, and advances it.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::DecompressionLimit;
 use super::page::{Entry, Page};
 use super::query::Query;
+use super::starts::offsets_in;
 use thalweg_base::failure::Failure;
 use thalweg_client::consumer::{Aborted, whole_batches};
 use thalweg_client::offsets::{IsolationLevel, OffsetLookup};
@@ -36,8 +37,8 @@ const RECORD_FRAME_BYTES: usize = 7;
 /// The offsets that remain to be read, per partition.
 pub type Ranges = BTreeMap<i32, Range<i64>>;
 
-/// Returns the content and size of a record for the page, or `None` to leave it out.
-pub type Select<'a, T> = &'a dyn Fn(&Record) -> Option<(T, usize)>;
+/// Returns the content and size of a partition's record for the page, or `None` to leave it out.
+pub type Select<'a, T> = &'a dyn Fn(i32, &Record) -> Option<(T, usize)>;
 
 /// Receives the records of a scan.
 pub struct Sink<'a, T> {
@@ -68,6 +69,8 @@ pub struct Scanner {
     pub seen: BTreeMap<i32, Seen>,
     /// Why each of these partitions cannot be read now.
     pub unavailable: BTreeMap<i32, String>,
+    /// The offsets from the first open transaction of each partition on, which it cannot read yet.
+    pub uncommitted_offsets: u64,
     /// How often each partition has advanced. The least go first, since a Fetch may serve only one.
     advances: BTreeMap<i32, u32>,
     empty_fetches: BTreeMap<i32, u32>,
@@ -85,6 +88,7 @@ impl Scanner {
             scanned_bytes: 0,
             seen: BTreeMap::new(),
             unavailable: BTreeMap::new(),
+            uncommitted_offsets: 0,
             advances: BTreeMap::new(),
             empty_fetches: BTreeMap::new(),
         }
@@ -114,9 +118,28 @@ impl Scanner {
         self.mark_leaderless(ends.wanted.into_keys());
         // A leader that has timed out must not use up the time of the other partitions.
         self.started = Instant::now();
+        if self.isolation == IsolationLevel::ReadCommitted {
+            self.uncommitted_offsets = self.count_uncommitted(&ends.found)?;
+        }
         let starts = self.offsets_at(EARLIEST, &Vec::from_iter(ends.found.keys().copied()))?;
         let range = |(partition, start)| Some((partition, start?..*ends.found.get(&partition)?));
         Ok(starts.into_iter().filter_map(range).collect())
+    }
+
+    /// Counts the offsets from the last stable ones to the high watermarks. It reads `stable` again
+    /// where they differ, because records that were written in between wait for nothing.
+    fn count_uncommitted(&mut self, stable: &BTreeMap<i32, i64>) -> Result<u64, Failure> {
+        let mut ends = OffsetLookup {
+            isolation: IsolationLevel::ReadUncommitted,
+            ..OffsetLookup::at(LATEST, stable.keys().copied().collect())
+        };
+        ends.poll(&mut self.cluster, &mut Round::default())?;
+        self.mark_leaderless(ends.wanted.into_keys());
+        ends.found
+            .retain(|partition, end| Some(&*end) > stable.get(partition));
+        let stable = self.offsets_at(LATEST, &Vec::from_iter(ends.found.keys().copied()))?;
+        let range = |(partition, start)| Some((partition, start?..*ends.found.get(&partition)?));
+        Ok(offsets_in(&stable.into_iter().filter_map(range).collect()))
     }
 
     /// Returns the offset at `timestamp` in each available partition, or `None` if no record is
@@ -321,7 +344,7 @@ impl Scanner {
             seen.bytes += size;
             seen.first_timestamp.get_or_insert(record.timestamp);
             range.start = record.offset + 1;
-            if let Some((content, bytes)) = (sink.select)(&record) {
+            if let Some((content, bytes)) = (sink.select)(partition, &record) {
                 sink.page.add(Entry {
                     partition,
                     offset: record.offset,

@@ -124,7 +124,7 @@ pub fn keep_newest(
         }
         let mut sink = Sink {
             page: &mut page,
-            select: &|_| Some(((), 0)),
+            select: &|_, _| Some(((), 0)),
             ends_when_full: false,
         };
         scanner.scan(&mut ends, &mut sink)?;

@@ -1,11 +1,11 @@
 // A topic's records: browse, search, tail, export and produce.
 
-import { queryString, send } from "../api.js";
+import { queryString } from "../api.js";
 import { meter } from "../charts.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
-import { bytes, exact, percent, plural } from "../format.js";
-import { parameter, setQuery } from "../route.js";
+import { bytes, exact, percent, plural, printable } from "../format.js";
+import { href, parameter, route, setQuery } from "../route.js";
 import {
   button,
   changeButton,
@@ -42,7 +42,7 @@ export function messagesPage(topic, signal) {
     else void reader.run();
   };
   const onWritten = () => reader.isTail || restart({});
-  const produce = () => openProduce(topic, onWritten);
+  const produce = () => openProduce(topic, reader.records, onWritten);
   return () => {
     const tailLabel = !reader.isTail ? "Tail" : reader.running ? "Pause" : "Resume";
     return [
@@ -96,7 +96,6 @@ function results(topic, reader, onWritten) {
   const offset = linkedOffset();
   const linked = records.find((it) => it.offset === offset);
   const isGone = offset && !linked && (records.length > 0 || last.is_complete);
-  const undecoded = parameter("search") ? reader.undecodedRecords : 0;
   const problems = [
     isGone &&
       notice(
@@ -104,8 +103,7 @@ function results(topic, reader, onWritten) {
         `No record is at offset ${exact(offset)}. It may be deleted, not written yet, `,
         "uncommitted, or the marker of a transaction.",
       ),
-    undecoded > 0 &&
-      notice("warn", `Not decoded, and searched only as bytes: ${plural(undecoded, "record")}.`),
+    omissions(reader),
     error && notice("bad", error.message),
     missing.length > 0 &&
       notice(
@@ -130,10 +128,41 @@ function results(topic, reader, onWritten) {
   }
   if (reader.running && !reader.isTail) return [problems, h("p.loading", {}, "Searching…")];
   if (parameter("search") && reader.scannedRecords > 0) return [problems, noMatch(reader)];
+  if (reader.uncommittedOffsets > 0n) return [problems, empty("No committed records here yet")];
   if (reader.isTail) return [problems, empty("No records yet", "New ones appear here.")];
   return [
     problems,
     empty("No records here", "Produce one above, or:", `echo hello | thalweg produce ${topic}`),
+  ];
+}
+
+/** Returns the address of this page with another query. @param {Query} changes */
+const addressWith = (changes) =>
+  href(route.section, route.name, route.tab) +
+  queryString({ ...Object.fromEntries(route.query), ...changes });
+
+/** Names the records that a read could not decode, compare or reach. @param {Reader} reader */
+function omissions({ firstUndecoded: first, undecodedRecords, uncommittedOffsets, conditions }) {
+  const start = { partition: first?.partition, from: `offset:${first?.offset}` };
+  const record = addressWith({ ...start, search: null, tail: null });
+  const refusal = conditions.find((it) => it.compared_values > 0 && it.refusal)?.refusal;
+  const wait = uncommittedOffsets === 1n ? "waits" : "wait";
+  return [
+    first &&
+      notice(
+        "warn",
+        parameter("search") ? "Not decoded, and searched only as bytes: " : "Not decoded: ",
+        `${plural(undecodedRecords, "record")}, such as `,
+        h("a", { href: record }, `offset ${exact(first.offset)} of partition ${first.partition}`),
+        `: ${printable(first.reason)}.`,
+      ),
+    refusal && notice("warn", `Some values were not compared: ${printable(refusal)}.`),
+    uncommittedOffsets > 0n &&
+      notice(
+        "warn",
+        `${plural(uncommittedOffsets, "offset")} ${wait} behind an open transaction. `,
+        h("a", { href: addressWith({ uncommitted: true }) }, "Show uncommitted records"),
+      ),
   ];
 }
 
@@ -149,7 +178,7 @@ function openExport(topic, reader) {
     title: "Export records",
     verb: "Download",
     body: () => [
-      h("p.muted", {}, "The export has the start, partition and search that are shown."),
+      h("p.muted", {}, "The export has the start, partition, search, formats and columns shown."),
       h(
         "div.fields",
         {},
@@ -171,9 +200,9 @@ function openExport(topic, reader) {
       // Without a search, a file of the newest records is in the order in which they were written.
       const isLast = reader.isReversed || (reader.isBackward && !parameter("search"));
       const start = isLast ? { from: `last:${limit}`, order: null } : {};
-      const query = queryString({ ...reader.query, ...start, tail: null, format, limit });
+      const query = { ...reader.query, ...start, tail: null, format, limit };
       // A plain link could not send the session's token.
-      const response = await send("GET", reader.path + query);
+      const response = await reader.request(query);
       const anchor = document.createElement("a");
       anchor.href = URL.createObjectURL(await response.blob());
       const offered = /filename="([^"]+)"/.exec(response.headers.get("Content-Disposition") ?? "");

@@ -40,11 +40,17 @@ function hexDump(data) {
   return lines.join("\n");
 }
 
-/** Only its size suggests an integer, so it is always labelled. @param {Present} payload */
+/** @param {Present} payload */
 const isInteger = (payload) => /^int\d+$/.test(payload.decoded_as ?? "");
 
-/** @param {Payload} payload @returns {Child} */
-export function preview(payload) {
+/** Marks a format that the user has not chosen and no schema id names. @param {Present} payload */
+const guess = (payload) => payload.is_guess && muted(` ${payload.decoded_as} (a guess)`);
+
+/**
+ * Shows the start of a payload, or `item`, which stands for an OTLP record.
+ * @param {Payload} payload @param {string} [item] @returns {Child}
+ */
+export function preview(payload, item) {
   if (!payload) return muted("null");
   if (payload.size === 0) return muted("empty");
   const { decoded, text = "", schema_id: id } = payload;
@@ -53,14 +59,20 @@ export function preview(payload) {
     const kind = id ? `schema id ${id}` : "binary";
     return [muted(`${kind}, ${bytes(payload.size)} `), h("code", {}, start)];
   }
-  const line = h("code", {}, printable((decoded ?? text).slice(0, PREVIEW_CHARS_MAX)));
-  return [line, isInteger(payload) && muted(` ${payload.decoded_as}`)];
+  const line = h("code", {}, printable((item ?? decoded ?? text).slice(0, PREVIEW_CHARS_MAX)));
+  const type = payload.type_name && muted(`${printable(payload.type_name.replace(/.*\./, ""))} `);
+  if (isInteger(payload)) return [line, guess(payload)];
+  // A long line is cut at its end, so the mark of a guess goes before it.
+  return [guess(payload), payload.is_guess && " ", type, line];
 }
 
 /** Shows the whole value of a header. @param {Payload} payload */
 export function headerValue(payload) {
   if (!payload) return muted("null");
-  if (isBinary(payload)) return [muted("hex "), h("code", {}, hex(bytesOf(payload)))];
+  if (isBinary(payload)) {
+    const number = payload.decoded && [h("code", {}, payload.decoded), guess(payload), " "];
+    return [number, muted("hex "), h("code", {}, hex(bytesOf(payload)))];
+  }
   return h("code", {}, printable(payload.text ?? ""));
 }
 
@@ -94,7 +106,9 @@ export function payloadSection(label, payload) {
     const title = [
       label,
       muted(bytes(payload.size)),
-      payload.decoded_as && badge(`Read as ${payload.decoded_as}`),
+      payload.decoded_as &&
+        badge(`${payload.is_guess ? "Guessed" : "Read"} as ${payload.decoded_as}`),
+      payload.type_name && badge(printable(payload.type_name)),
       payload.schema_id &&
         badge(`${isInteger(payload) ? "Or schema" : "Schema"} id ${payload.schema_id}`),
       isCut && badge("Cut here; an export has up to 2 MiB", "warn"),

@@ -1,20 +1,31 @@
 // The dialogs that write one record: a new one, or a copy.
 
-import { ApiError, call, queryString, topicPath } from "../api.js";
+import { ApiError, call, queryString, toApiError, topicPath } from "../api.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
-import { exact } from "../format.js";
-import { field, input } from "../widgets.js";
+import { exact, sentence } from "../format.js";
+import { field, input, notice } from "../widgets.js";
 
 /** The most that the API returns of a value. */
 const VALUE_BYTES_MAX = 2 ** 21;
 
-/** @param {string} topic @param {() => void} onWritten */
-export function openProduce(topic, onWritten) {
-  let isTombstone = false;
+const TOPIC_HAS_SCHEMA = 409;
+
+/** Returns whether a value that is shown was written with a schema. @param {KafkaRecord} record */
+const hasSchema = ({ value }) =>
+  /^(avro|protobuf|json_schema|otlp)/.test(value?.decoded_as ?? "") ||
+  Boolean(value?.schema_id && !value.is_guess);
+
+/** @param {string} topic @param {KafkaRecord[]} shown @param {() => void} onWritten */
+export function openProduce(topic, shown, onWritten) {
+  let [isTombstone, warning] = [false, ""];
+  const caution =
+    shown.some(hasSchema) &&
+    "Records of this topic have a schema, so its consumers may fail on a value of plain text.";
   openForm({
     title: `Produce to ${topic}`,
-    verb: "Produce",
+    verb: () => (warning ? "Produce anyway" : "Produce"),
+    isDestructive: () => warning !== "",
     onChange: (fields) => (isTombstone = fields("tombstone") !== ""),
     body: () => [
       h(
@@ -37,6 +48,7 @@ export function openProduce(topic, onWritten) {
         "One name=value on each line. Spaces around both are removed.",
       ),
       h("label.check", {}, input("tombstone", { type: "checkbox" }), "No value (a tombstone)"),
+      (warning || caution) && h("div", { role: "alert" }, notice("warn", warning || caution)),
     ],
     async action(fields) {
       const record = {
@@ -45,7 +57,12 @@ export function openProduce(topic, onWritten) {
         headers: parseHeaders(fields("headers")),
         partition: fields("partition") ? Number(fields("partition")) : undefined,
       };
-      return write(topic, record, onWritten);
+      return write(topic, record, onWritten, warning === "").catch((error) => {
+        const { status, message } = toApiError(error);
+        if (status !== TOPIC_HAS_SCHEMA) throw error;
+        warning = `${sentence(message.slice(0, message.lastIndexOf(";")))}.`;
+        return undefined;
+      });
     },
   });
 }
@@ -102,8 +119,8 @@ async function readWhole(topic, { partition, offset }) {
 }
 
 /** @param {string} topic @param {object} record @param {() => void} onWritten */
-async function write(topic, record, onWritten) {
-  const body = { records: [record] };
+async function write(topic, record, onWritten, checksSchema = false) {
+  const body = { records: [record], check_schema: checksSchema };
   /** @type {{records: {partition: number, offset: Decimal}[]}} */
   const { records } = await call("POST", `${topicPath(topic)}/records`, { body });
   onWritten();

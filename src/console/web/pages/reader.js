@@ -1,7 +1,8 @@
 // Reads records for the messages page: a browse, a search in steps, or a tail.
 
-import { call, queryString, toApiError, topicPath } from "../api.js";
+import { queryString, send, toApiError, topicPath } from "../api.js";
 import { redraw } from "../dom.js";
+import { schemaFiles } from "./formats.js";
 
 export const PAGE_RECORDS = 50;
 const TAIL_RECORDS_MAX = 200;
@@ -23,8 +24,12 @@ export class Reader {
   scannedRecords = 0;
   scannedBytes = 0;
   undecodedRecords = 0;
-  /** How the search was read. @type {RecordPage["conditions"][number] | undefined} */
-  condition;
+  /** @type {RecordPage["first_undecoded"]} */
+  firstUndecoded = null;
+  /** The offsets that wait behind an open transaction. */
+  uncommittedOffsets = 0n;
+  /** How the search was read, and what all steps found there. @type {Condition[]} */
+  conditions = [];
   skipped = 0n;
   /** Set while requests are being sent. @type {AbortController | undefined} */
   running;
@@ -38,6 +43,13 @@ export class Reader {
     /** Whether it reads the last records forwards, and shows them in reverse. */
     this.isReversed = this.isTail || String(query.from).startsWith("last:");
     this.isBackward = query.order === "desc";
+  }
+
+  /** Sends a read with its schemas. @param {Query} query @param {AbortSignal} [signal] */
+  async request(query, signal) {
+    const body = await schemaFiles();
+    const [method, path] = body ? ["POST", `${this.path}/read`] : ["GET", this.path];
+    return send(method, path + queryString(query), { body, signal });
   }
 
   stop() {
@@ -93,14 +105,20 @@ export class Reader {
     const budget = this.isBackward ? BACKWARD_STEP_MS : STEP_MS;
     const query = { ...this.query, cursor: this.last?.cursor, limit, budget_ms: budget };
     /** @type {RecordPage} */
-    const page = await call("GET", this.path + queryString(query), { signal });
+    const page = await (await this.request(query, signal)).json();
     signal.throwIfAborted();
     this.last = page;
     this.scannedRecords += page.scanned_records;
     this.scannedBytes += page.scanned_bytes;
     this.skipped += BigInt(page.skipped);
     this.undecodedRecords += page.undecoded_records;
-    if (typeof this.condition?.sample !== "string") this.condition = page.conditions[0];
+    this.firstUndecoded ??= page.first_undecoded;
+    this.uncommittedOffsets = BigInt(page.offsets_behind_open_transaction);
+    this.conditions = page.conditions.map((it, index) => {
+      const { sample, refusal, compared_values: compared = 0 } = this.conditions[index] ?? {};
+      const found = { sample: sample ?? it.sample, refusal: refusal ?? it.refusal };
+      return { ...it, ...found, compared_values: compared + it.compared_values };
+    });
     // A later step can find newer records, in a partition that the earlier ones did not finish.
     const mustMerge = this.isBackward && this.records.length > 0;
     this.records = this.isReversed

@@ -46,7 +46,7 @@ function rows(record, table) {
     timestamp(record.timestamp_ms),
     preview(record.key),
     ...(record.columns ?? []).map(fieldCell),
-    preview(record.value),
+    preview(record.value, record.item),
   ].map((cell) => h("td", {}, cell));
   return [
     h("tr.record", { key, onclick }, cells),
@@ -75,10 +75,17 @@ function details(record, table) {
     h("dt", {}, name(it.name)),
     h("dd", {}, headerValue(it.value)),
   ]);
-  const query = { partition, from: `offset:${offset}`, uncommitted: parameter("uncommitted") };
+  const kept = ["uncommitted", "key_format", "key_message", "value_format", "value_message"];
+  const settings = Object.fromEntries(kept.map((it) => [it, parameter(it)]));
+  const query = { partition, from: `offset:${offset}`, ...settings };
   const address = href("topics", table.topic, "messages") + queryString(query);
+  const isFieldSearch = parameter("by") === "field" && parameter("search");
   return () => [
     key?.(),
+    record.item && [
+      h("h3", {}, isFieldSearch ? "First matching item" : "First item"),
+      h("p", {}, h("code", {}, printable(record.item))),
+    ],
     value(),
     headers.length > 0 && [h("h3", {}, "Headers"), h("dl", {}, headers)],
     omitted && h("p.muted", {}, `Not shown: ${plural(omitted, "header")}`),

@@ -2,9 +2,10 @@
 
 import { fieldsOf } from "../dialog.js";
 import { h } from "../dom.js";
-import { printable, timestamp } from "../format.js";
+import { printable, sentence, timestamp } from "../format.js";
 import { parameter } from "../route.js";
 import { empty, field, input, select, valueOf } from "../widgets.js";
+import { chosenFormats, formatFields, formatQuery } from "./formats.js";
 import { PAGE_RECORDS } from "./reader.js";
 
 const STARTS = [
@@ -19,7 +20,7 @@ const SEARCHES = [
   ["key", "Key", "The whole key"],
   ["regex", "Regular expression", "order-\\d+"],
   ["header", "Header", "name, or name = value"],
-  ["field", "JSON field", "customer.id = 42, or total > 80"],
+  ["field", "JSON field", "host.name = web-07 and value > 0.8"],
 ];
 /** An ISO 8601 date with an optional time, and without a zone. */
 const LOCAL_TIME = /^(?!\d+$)(\d{4})-?(\d\d)-?(\d\d)(?:[Tt ](\d\d)(?::?(\d\d)[\d:.,]*)?)?$/;
@@ -43,6 +44,7 @@ export function readQuery() {
     [searchKind()]: parameter("search"),
     ignore_case: parameter("ignore_case") && true,
     columns: columns().join(),
+    ...formatQuery(),
     isolation: parameter("uncommitted") && "read_uncommitted",
     tail: tail || null,
   };
@@ -60,6 +62,7 @@ function withZone(time) {
 /** @param {(changes: Query) => void} restart */
 export function searchForm(restart) {
   let [start, kind] = [parameter("from").split(":")[0], searchKind()];
+  const formats = formatFields();
   const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     const fields = fieldsOf(event);
@@ -72,6 +75,7 @@ export function searchForm(restart) {
       search: kind === "contains" ? fields("search").trim() : fields("search"),
       ignore_case: fields("ignore_case") && true,
       columns: fields("columns"),
+      ...chosenFormats(fields),
       uncommitted: fields("uncommitted") && true,
       tail: null,
     });
@@ -92,6 +96,7 @@ export function searchForm(restart) {
       h(
         "div.options",
         {},
+        formats(),
         textField("JSON fields as columns", "columns", { placeholder: "customer.id, total" }),
         checkbox("Ignore case", "ignore_case", "The case of a field's path still counts"),
         checkbox("Uncommitted", "uncommitted", "Also show open and aborted transactions"),
@@ -127,22 +132,32 @@ function startField(start) {
   return start === "time" && field("Local time", input("at", { required: true, ...time }));
 }
 
+/** @param {Condition} condition */
+const nameOf = (condition) => condition.path.join(".") || "$";
+
 /** Explains a search without matches. @param {import("./reader.js").Reader} reader */
-export function noMatch({ condition, last, isTail, undecodedRecords }) {
+export function noMatch({ conditions, last, isTail, undecodedRecords, uncommittedOffsets }) {
   const where = parameter("partition") && ` in partition ${parameter("partition")}`;
   const since = parameter("from").includes(":") ? " from this start on" : "";
-  const scope = where + (last?.is_complete && !isTail ? since : " so far");
+  const isAll = last?.is_complete && !isTail && uncommittedOffsets === 0n;
+  const scope = where + (isAll ? since : " so far");
   const subject = undecodedRecords > 0 ? "No decoded record" : "No record";
-  const name = printable(condition?.path.join(".") || "$");
-  if (condition?.sample === null) {
-    const noun = condition.parameter === "field" ? "path" : "header";
-    const advice = `Check its spelling and case. To compare, write ${noun} = value, or !=, > or <.`;
-    return empty(`${subject} has the ${noun} “${name}”${scope}`, advice);
+  const absent = conditions.find((it) => it.sample === null);
+  if (absent) {
+    const noun = absent.parameter === "field" ? "path" : "header";
+    const advice =
+      undecodedRecords > 0
+        ? "Choose the format of the other records, or check the spelling and case."
+        : `Check its spelling and case. To compare, write ${noun} = value, or !=, > or <.`;
+    return empty(`${subject} has the ${noun} “${printable(nameOf(absent))}”${scope}`, advice);
   }
+  const refusal = conditions.find((it) => it.compared_values === 0 && it.refusal)?.refusal;
+  if (refusal) return empty("The comparison cannot be made", printable(sentence(refusal)));
+  const meaning = conditions.map((it) => `${nameOf(it)} ${it.meaning}`).join(", and ");
+  const samples = conditions.map((it) => it.sample).join(", and one has ");
   const isLiteral = searchKind() === "contains" && /["'“=<>*:]/.test(parameter("search"));
   return empty(`${subject} matches${scope}`, [
-    condition &&
-      printable(`Read as: ${name} ${condition.meaning}. One record has ${condition.sample}. `),
+    meaning && printable(`Read as: ${meaning}. One record has ${samples}. `),
     isLiteral && "Quotes and signs were taken as text. To compare a value, search by JSON field. ",
     searchKind() === "key" && "For a part of a key, search by Text. ",
     !parameter("ignore_case") && "The search is case-sensitive.",

@@ -4,10 +4,14 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
+use serde_json::json;
+
 use super::super::decode::Decoder;
 use super::*;
 use thalweg_base::random::{Random, fuzz_runs};
 use thalweg_wire::batch::Record;
+
+mod typed;
 
 const ORDER: &str = r#"{"id": 9007199254740993, "total": 80.50, "zip": "007", "paid": true,
     "at": "2026-11-22T10:00", "first name": "Zo\u00eb", "dc:title": "war and peace", "$ref": "",
@@ -37,7 +41,7 @@ fn selects(filter: &Filter, bytes: impl AsRef<[u8]>) -> bool {
         value: bytes.clone(),
         headers: vec![("h".into(), bytes)],
     };
-    filter.matches(&Decoder::new("t").decode(&record))
+    filter.select(&Decoder::new("t").decode(&record)).is_some()
 }
 
 fn matches(pattern: &str, value: &[u8]) -> Result<bool, String> {
@@ -111,21 +115,23 @@ fn a_field_is_compared_by_its_type() {
 fn an_expression_that_would_be_misread_is_refused_with_the_reason() {
     for (texts, expected) in [
         (
-            &["a=1 AND b=2", "a>1&&a<3", "a='x' or 'y'"][..],
-            "one condition",
+            &["a=1 OR b=2", "a>1||a<3", "a='x' or b='y'", "a>1 or 2"][..],
+            "join conditions with and",
         ),
         (
             &["a=>1", "a =< 1", "a =~ x", "a~=x", "a ! = 1"],
             "operators",
         ),
-        (&["a>1,000", "a>80 ms", "a>", "1<a<3"], "take a number"),
-        (&["a[*].b", "a[]", "a[-1]", "a[0"], "brackets"),
+        (&["a>1,000", "a>2026-02-30", "a>", "1<a<3"], "take a number"),
+        (&["a[b]", "a[-1]", "a[0"], "brackets"),
         (&["a.*.b"], "wildcard"),
         (
-            &["a=1 OR 2", "a=1&b=2", "a=1 b=2", "a=1,b=2"],
-            "one condition",
+            &["a=1&b=2", "a=1 b=2", "a=1,b=2"],
+            "join conditions with and",
         ),
         (&["=1", " ", "$..a"], "name is missing"),
+        (&[&("a=1 and ".repeat(8) + "b")], "at most 8"),
+        (&[&("a=1".to_owned() + &" or 2".repeat(16))], "at most 16"),
         (&["a=\"x"], "closing quote"),
     ] {
         for text in texts {
@@ -145,7 +151,7 @@ fn a_search_says_how_it_was_read_and_whether_a_record_had_the_path() {
     };
 
     assert_eq!(report("totl>8"), json!(["is greater than 8", null]));
-    assert_eq!(report("total=8*"), json!(["is the text \"8*\"", "80.50"]));
+    assert_eq!(report("total=9*"), json!(["is text like \"9*\"", "80.50"]));
 }
 
 #[test]
@@ -157,6 +163,7 @@ fn damaged_expressions_and_records_cause_no_panic() {
             &[
                 "$['first name'] \u{2265} \u{201c}\\u00eb\u{201d}",
                 "total>1e9",
+                "at >= 2026-11-22T12:00+01:00 and zip = '0' or 0* && total[*] < P1DT2s and $",
             ],
         );
         let [mut text, mut value] = [text, ORDER].map(Vec::from);

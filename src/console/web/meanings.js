@@ -1,0 +1,56 @@
+// What the figures mean: the tooltips of figures, cards and controls, by their labels.
+
+const RATE =
+  "The rate of one second, about 2 s ago. It counts clients' traffic, but not replication or the " +
+  "reads of the client ids thalweg-console and thalweg-verify.";
+const LATENCY =
+  "Over the last 5 s, without the wait that a Fetch has requested. A percentile is at most 10 % " +
+  "too low, and never above the slowest request.";
+const LAG =
+  "The age of the oldest record that the group has not committed. With thousands of active " +
+  "groups on another node, a quiet group's figure can be tens of seconds old.";
+
+export const MEANINGS = new Map([
+  ...["Records in", "Records out", "Errors", "Throughput", "Records", "Bytes"].map(
+    (label) => /** @type {const} */ ([label, RATE]),
+  ),
+  ["Produce p99", LATENCY],
+  ["Fetch p99", LATENCY],
+  ["Latency, p99", LATENCY],
+  ["Largest lag", LAG],
+  ["Lag in time", LAG],
+  ["Lag in records", "A group's row has the 50 topics with the most lag."],
+  ["Stored", "The bytes of all replicas."],
+  [
+    "Busiest topics",
+    "With thousands of active topics on another node, a quiet topic's row can be tens of seconds " +
+      "old.",
+  ],
+  [
+    "Lag",
+    "A topic's lag is unknown if the mirror's report is older than 30 s, or the node does not " +
+      "respond. The sum is then unknown too, except for promoted topics and backups whose source " +
+      "is deleted. thalweg mirror status with --from measures it now.",
+  ],
+  ["Moves", "The rate is how fast the bytes left have shrunk in the last 30 s."],
+  [
+    "Map",
+    "A node is silent after 4 s without figures, and its rates leave the sums. That also happens " +
+      "if it has neither console nor metrics, or has a saturated link.",
+  ],
+  [
+    "Clients",
+    "A client is listed once its connection has been open for about a second, with up to 16 " +
+      "topics in each direction.",
+  ],
+  [
+    "Recent denials",
+    "The latest 50. A burst is sampled, and the audit log has or counts the others.",
+  ],
+  [
+    "Time range",
+    "History has a point for each second of ten minutes, and a mean for each minute of a day. " +
+      "Charts of more than 60 points show means of five, except for latency. since=SECONDS in " +
+      "the address starts them at that Unix time.",
+  ],
+]);
