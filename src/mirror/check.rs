@@ -49,7 +49,9 @@ pub struct CheckReport {
 pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckReport, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let mut report = CheckReport::default();
-    let (situation, names) = report.select(&mut clusters, options).await?;
+    let (situation, selected) = report.select(&mut clusters, options).await?;
+    let mut names = selected.clone();
+    names.retain(|it| situation.source.topology.topics.contains_key(it));
     let new = report
         .check_topics(&clusters, &situation, &names, options.keep)
         .await;
@@ -78,7 +80,7 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
         report.note_all(checked);
     }
     report
-        .check_promotion(&mut clusters, &situation, &names, options)
+        .check_promotion(&mut clusters, &situation, &selected, options)
         .await;
     let checked = report
         .check_access(&mut clusters, &situation, options)
@@ -105,7 +107,7 @@ impl CheckReport {
             .extend(problems.unwrap_or_else(|it| vec![it.message]));
     }
 
-    /// Reads both clusters, and returns the source's selected topics. It warns of the others.
+    /// Reads both clusters, and returns the selected topics and copies. It warns of the others.
     async fn select(
         &mut self,
         clusters: &mut Clusters<'_>,
@@ -133,10 +135,10 @@ impl CheckReport {
         let topics = &situation.source.topology.topics;
         if is_given {
             situation.selected.current = vec![options.topics.clone()];
-            names = topics.keys().cloned().collect();
+            let all = topics.keys().cloned().chain(situation.names_or_all(&[]));
+            names = Vec::from_iter(BTreeSet::from_iter(all));
             names.retain(|it| options.topics.contains(it));
         }
-        names.retain(|it| topics.contains_key(it));
         let others = topics.keys().filter(|it| !is_internal(it));
         let others = some_of(others.filter(|it| names.binary_search(it).is_err()));
         if !others.is_empty() {
@@ -169,6 +171,7 @@ impl CheckReport {
         for (name, note) in &readiness.found.notes {
             self.warnings.push(format!("{name}: {note}"));
         }
+        self.warnings.append(&mut readiness.found.warnings);
         let views = [&situation.source, &situation.target];
         for (_, failure) in later_writes(clusters.context, views, &situation.state, names).await {
             self.problems.push(failure.message);

@@ -62,8 +62,8 @@ impl<'a> Clusters<'a> {
         situation.state = State::read(&mut self.target, Parts::All).await?;
         let copies = situation.names_or_all(names);
         let source = &mut situation.source.topology;
-        situation.selected =
-            Selected::of(&situation.state, &source.cluster_id, &self.context.timing)?;
+        let (target, timing) = (&situation.target.topology, &self.context.timing);
+        situation.selected = Selected::of(&situation.state, &source.cluster_id, target, timing)?;
         let is_selected = |name: &str| {
             copies.binary_search(&name.into()).is_ok() || situation.selected.requires(name)
         };
@@ -125,7 +125,11 @@ impl Situation {
             let names = std::collections::BTreeSet::from_iter(names);
             return names.into_iter().map(|it| it.as_str().into()).collect();
         }
-        copies_of(&self.state, &self.source.topology, &self.target.topology)
+        copies_of(
+            &self.state,
+            &self.source.topology.cluster_id,
+            &self.target.topology,
+        )
     }
 
     /// Returns `names`, or if there are none, the copies and other topics that `run` has selected.
@@ -163,6 +167,11 @@ impl Situation {
     pub fn has_copy(&self, name: &str) -> bool {
         let topic = self.target.topology.topics.get(name);
         topic.is_some_and(|it| self.state.bindings.contains_key(&it.id))
+    }
+
+    /// Returns whether a topic was copied from this source, which has deleted it since.
+    pub fn is_deleted(&self, name: &str) -> bool {
+        !self.source.topology.topics.contains_key(name) && self.copy(name).is_ok()
     }
 
     pub fn copy(&self, name: &str) -> Result<KnownCopy<'_>, Failure> {

@@ -9,11 +9,15 @@ use crate::Timing;
 use crate::copies::{Clusters, Situation};
 use crate::groups::{
     Group, Listing, Offsets, commit, coordinator_of, copy_share_configs, fetch_offsets, further,
-    list_groups, may_be_used,
+    list_groups, may_be_used, offsets_by_group,
 };
 use crate::network::{Network, Side, time_left};
 use crate::permissions;
+use crate::readiness::moves::{
+    check_no_leftovers, deleted_groups, further_on_target, is_only_copied,
+};
 use crate::routing::Client;
+use crate::selection::add_hidden;
 use crate::state::{self, Change, CopiedGroup, Key};
 use crate::tasks::{about, fail_with_all, some_of};
 use thalweg_base::failure::Failure;
@@ -59,6 +63,8 @@ struct Watch {
     skipped: BTreeSet<String>,
     /// Why each of the other groups has not moved.
     refused: BTreeMap<String, Failure>,
+    /// What the last attempt has found that holds up no group.
+    warnings: Vec<String>,
 }
 
 /// Moves groups that have no members. A refusal of one does not hold up the others.
@@ -89,6 +95,7 @@ pub async fn move_group(net: &dyn Network, options: &MoveOptions) -> Result<Vec<
     let ended = attempts.await.err();
     let refused = watch.refused.values().filter(|it| !it.is_retriable());
     let result = fail_with_all(refused.chain(&ended));
+    watch.warnings.iter().for_each(|it| context.info(it));
     if !watch.skipped.is_empty() {
         let names = some_of(watch.skipped.iter().map(|it| Quoted(it)));
         context.info(format!("these groups have no offsets to move: {names}"));
@@ -107,15 +114,11 @@ async fn attempt(
     watch: &mut Watch,
     quiet: Span,
 ) -> Result<Vec<Ticks>, Failure> {
-    let situation = clusters.read(&[]).await?;
-    let from = &situation.side(options.origin()).topology;
-    // OffsetFetch omits the topics that the user may not describe.
-    for (name, _) in from.topics.iter().filter(|it| it.1.is_hidden()) {
-        if situation.selected.requires(name) && !options.only_mirrored {
-            from.topic(name)
-                .map_err(|it| about("offsets could be left behind", it))?;
-        }
+    let mut situation = clusters.read(&[]).await?;
+    if !options.back {
+        watch.warnings = Vec::from_iter(check_hidden(clusters, &mut situation, options).await?);
     }
+    let from = &situation.side(options.origin()).topology;
     let listing = Listing::read(&clusters.context, from).await;
     let mut names = BTreeSet::from_iter(&options.groups);
     if names.is_empty() {
@@ -127,6 +130,13 @@ async fn attempt(
         };
         permissions::check_sees_all_groups(origin).await?;
         names.extend(listing.groups.keys());
+        let is_listed = |it: &str| options.back || listing.groups.contains_key(it);
+        if !situation.state.copied_groups.keys().all(|it| is_listed(it)) {
+            let on_target = offsets_by_group(&clusters.context, &situation.target.topology).await?;
+            watch
+                .warnings
+                .extend(deleted_groups(&situation, &on_target, is_listed));
+        }
     }
     watch.refused.retain(|_, it| !it.is_retriable());
     names.retain(|it| !watch.refused.contains_key(*it) && !watch.skipped.contains(*it));
@@ -150,6 +160,28 @@ async fn attempt(
     Ok(pauses)
 }
 
+/// Fails for a selected topic that the user may not describe, because OffsetFetch omits it. Returns
+/// a warning that names the other hidden topics.
+async fn check_hidden(
+    clusters: &mut Clusters<'_>,
+    situation: &mut Situation,
+    options: &MoveOptions,
+) -> Result<Option<String>, Failure> {
+    let source = &mut situation.source.topology;
+    add_hidden(&mut clusters.source, source, vec!["*".into()], |_| true).await?;
+    let hidden = source.topics.iter().filter(|it| it.1.is_hidden());
+    for (name, _) in hidden.clone() {
+        if situation.selected.requires(name) && !options.only_mirrored {
+            source
+                .topic(name)
+                .map_err(|it| about("offsets could be left behind", it))?;
+        }
+    }
+    let names = some_of(hidden.map(|it| it.0));
+    let warning = "any offsets in these topics stay behind, because the source's ACLs hide them";
+    Ok((!names.is_empty()).then(|| format!("{warning}: {names}")))
+}
+
 /// Moves or skips one group, or returns until when its offsets must stay unchanged.
 async fn advance(
     clusters: &mut Clusters<'_>,
@@ -170,6 +202,10 @@ async fn advance(
         return Ok(None);
     };
     if offsets.is_empty() {
+        if !options.back && is_only_copied(situation, name) {
+            let (_, present) = read_destination(&mut clusters.target, stopped).await?;
+            check_no_leftovers(situation, name, &present, &offsets)?;
+        }
         watch.skipped.insert(group);
         return Ok(None);
     }
@@ -180,7 +216,7 @@ async fn advance(
     let since = earlier.map_or(context.now(), |it| it.1);
     // After a failure the time starts again, because a running mirror may commit lower offsets for
     // as long as the copy lacks these.
-    let checked = positions::check(context, situation, offsets.clone(), options).await?;
+    let checked = positions::check(context, situation, name, offsets.clone(), options).await?;
     watch.offsets.insert(group.clone(), (offsets, since));
     if context.now() < since + quiet {
         return Ok(Some(since + quiet));
@@ -378,35 +414,7 @@ fn check_no_rewind(
     let has_moved =
         |id| state.has_moved(&group.name, id).is_some() || state.promotions.contains_key(&id);
     match further(present, offsets).find(|((topic, _), _)| is_used || has_moved(topics[topic].id)) {
-        Some(((topic, index), offset)) => Err(Failure::failed(format!(
-            "it may have been used on the target, and is further there: at offset {offset} of \
-             {topic}:{index}. To continue at the source's offsets, first delete it on the target \
-             with `thalweg group delete`"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Fails if the target has a copied offset that the source has deleted since.
-fn check_no_leftovers(
-    situation: &Situation,
-    group: &str,
-    present: &Offsets,
-    offsets: &Offsets,
-) -> Result<(), Failure> {
-    let is_followed = |topic: &str| {
-        let copy = situation.copy(topic);
-        copy.is_ok_and(|it| situation.state.has_moved(group, it.id).is_none())
-            && situation.source.topology.topics.contains_key(topic)
-    };
-    let mut copied = present
-        .iter()
-        .filter(|(key, it)| it.leader_epoch < 0 && is_followed(&key.0));
-    match copied.find(|(key, _)| !offsets.contains_key(key)) {
-        Some(((topic, index), _)) => Err(Failure::failed(format!(
-            "only the target has an offset for it in {topic}:{index}, so it could skip records \
-             there; first delete it on the target with `thalweg group delete`"
-        ))),
+        Some((key, offset)) => Err(further_on_target(key, offset)),
         None => Ok(()),
     }
 }

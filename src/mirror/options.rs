@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use regex::Regex;
+use regex_automata::dfa::{Automaton, dense};
+use regex_automata::util::syntax;
 use regex_syntax::hir::literal::Extractor;
 
 use crate::routing::Topology;
@@ -36,11 +38,16 @@ const PROVIDER_PREFIXES: [&str; 12] = [
     "strimzi.cruisecontrol.",
 ];
 
+/// The memory for building the DFA of `--topics`.
+const DFA_BYTES_MAX: usize = 1 << 20;
+
 /// The topics to copy. The default selects all but the internal ones and those of providers.
 #[derive(Clone, Debug)]
 pub struct Selection {
     include: Option<Regex>,
     exclude: Option<Regex>,
+    /// `include` as a DFA, unless it is too large. It shows with which prefixes a match can begin.
+    dfa: Option<dense::DFA<Vec<u32>>>,
     /// The items of `--topics` that are plain names.
     names: Vec<String>,
     /// The names and prefixes that cover all selected topics. A prefix ends with `*`, which no
@@ -57,31 +64,33 @@ impl Default for Selection {
 }
 
 impl Selection {
-    /// Creates a selection from regular expressions, each of which must match a whole name.
+    /// Creates a selection from lists of names and regular expressions that match a whole name.
     ///
     /// # Errors
     /// An expression is invalid.
     pub fn new(include: Option<&str>, exclude: Option<&str>) -> Result<Self, Failure> {
         let compile = |flag: &str, pattern: &str| {
-            let pattern = items_of(pattern).join("|");
+            let pattern = expression_of(pattern);
             let whole = Regex::new(&pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
             whole.map_err(|error| {
                 Failure::usage(format!("{flag} is not a regular expression: {error}"))
             })
         };
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         let pattern = include.unwrap_or(".*");
         let mut items = items_of(pattern);
         // A comma within brackets does not end an item.
-        let whole = items.join("|");
+        let whole = expression_of(pattern);
         if pattern.contains(['(', '[']) {
             items = vec![&whole];
         }
-        let (names, others): (Vec<&str>, Vec<&str>) = items
-            .into_iter()
-            .partition(|it| !it.is_empty() && it.chars().all(is_plain));
+        let (names, others): (Vec<&str>, Vec<&str>) = items.into_iter().partition(|it| is_name(it));
         let probes = others.into_iter().flat_map(probes_of);
+        let dfa = dense::Builder::new()
+            .syntax(syntax::Config::new().unicode(false).utf8(false))
+            .configure(dense::Config::new().determinize_size_limit(Some(DFA_BYTES_MAX)))
+            .build(&format!("^(?:{whole})$"));
         Ok(Self {
+            dfa: dfa.ok(),
             patterns: [include, exclude].map(|it| it.map(str::to_owned)),
             probes: probes
                 .chain(names.iter().map(|it| Arc::from(*it)))
@@ -118,10 +127,19 @@ impl Selection {
     pub fn contains(&self, topic: &str) -> bool {
         let mut prefixes = self.probes.iter().filter_map(|it| it.strip_suffix('*'));
         let is_included = match topic.strip_suffix('*') {
-            Some(prefix) => prefixes.any(|it| prefix.starts_with(it)),
+            Some(prefix) => prefixes.any(|it| prefix.starts_with(it)) && self.may_begin(prefix),
             None => self.include.as_ref().is_none_or(|it| it.is_match(topic)),
         };
         is_included && !is_internal(topic) && !self.excludes(topic)
+    }
+
+    /// Returns false only if no match of `--topics` begins with `prefix`.
+    fn may_begin(&self, prefix: &str) -> bool {
+        let start = |it: &dense::DFA<_>| it.start_state_forward(&prefix.into()).ok();
+        let Some((dfa, start)) = self.dfa.as_ref().and_then(|it| Some((it, start(it)?))) else {
+            return true;
+        };
+        !dfa.is_dead_state(prefix.bytes().fold(start, |at, it| dfa.next_state(at, it)))
     }
 
     /// Returns whether a topic is left out on purpose, and not merely missing from `--topics`.
@@ -132,12 +150,28 @@ impl Selection {
     }
 }
 
-/// Splits a list at its commas, which no topic's name has, unless one may be part of `{1,2}`.
+/// Splits a list at its commas, which no topic's name has, except for one in `{1,2}`.
 fn items_of(pattern: &str) -> Vec<&str> {
-    if pattern.contains('{') {
-        return vec![pattern];
-    }
-    pattern.split(',').map(str::trim).collect()
+    let mut is_in_braces = false;
+    let items = pattern.split(|letter| {
+        is_in_braces = letter == '{' || is_in_braces && letter != '}';
+        letter == ',' && !is_in_braces
+    });
+    items.map(str::trim).collect()
+}
+
+fn is_name(item: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    !item.is_empty() && item.chars().all(is_plain)
+}
+
+/// Joins a list into one expression, in which a plain name matches only itself.
+fn expression_of(pattern: &str) -> String {
+    let items = items_of(pattern).into_iter().map(|it| match is_name(it) {
+        true => it.replace('.', r"\."),
+        false => it.to_owned(),
+    });
+    Vec::from_iter(items).join("|")
 }
 
 /// Returns the names and prefixes that cover all matches of an expression.
@@ -218,6 +252,8 @@ mod tests {
         assert!(!contains(Some("payments"), None, "pay*"));
         assert!(!contains(None, Some("pay.*"), "pay*"));
         assert!(contains(None, Some("[^o].*"), "*"));
+        assert!(contains(Some("eu.orders.*"), None, "eu-or*"));
+        assert!(!contains(Some("eu.orders.*"), None, "eu.salaries*"));
     }
 
     #[test]

@@ -17,11 +17,11 @@ use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
 use crate::network::{Network, time_left};
 use crate::partitions::{Appended, Bound, all_offsets, append_to_leaders};
-use crate::readiness::{Readiness, Severity};
+use crate::readiness::{Readiness, Severity, source_deleted};
 use crate::routing::{Client, Route};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, fail_with_all, some_of};
-use crate::topics::{SOURCE_DELETED, View};
+use crate::topics::View;
 use thalweg_base::Quoted;
 use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
@@ -112,9 +112,8 @@ async fn attempt(
     let on_source = &situation.source.topology.topics;
     names.retain(|it| on_source.contains_key(it));
     for deleted in pending.extract_if(.., |it| !on_source.contains_key(&it.name)) {
-        if !topics.is_empty() || names.is_empty() && begun.is_empty() {
-            let name = &deleted.name;
-            return Err(Failure::failed(format!("{name}: {SOURCE_DELETED}")));
+        if !deleted.binding.keep || !topics.is_empty() || names.is_empty() && begun.is_empty() {
+            return Err(source_deleted(&deleted.name));
         }
     }
     let begun = begun

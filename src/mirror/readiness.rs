@@ -1,9 +1,11 @@
 //! The rules under which topics may be promoted without losing a record. `check`, `status`,
 //! `verify`, `promote` and `restart` all judge by them.
 //!
-//! This file has the rules for copies, and `clients` those for transactions and groups.
+//! This file has the rules for copies, `clients` those for transactions and groups, and `moves`
+//! those that `move-group` shares.
 
 mod clients;
+pub mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +20,12 @@ use crate::copies::{Clusters, Situation, stopped};
 use crate::routing::Route;
 use crate::state::TopicState;
 use crate::tasks::{Context, about, fail_with_all};
-use crate::topics::exists_already;
+use crate::topics::{SOURCE_DELETED, exists_already};
 use crate::validate::{Proof, Subject, Survey, Validated, conclude, survey};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
-pub use clients::{beyond_end, open_transaction};
+pub use clients::open_transaction;
 
 /// What it takes to remove an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +69,8 @@ pub struct Findings {
     pub diverged: BTreeMap<Arc<str>, String>,
     /// What the operator should know before a topic is promoted.
     pub notes: BTreeSet<(Arc<str>, String)>,
+    /// What `move-group` would refuse or report, although it holds up no promotion.
+    pub warnings: Vec<String>,
     /// The target's partitions that equal the source as far as they go, with their checkpoints.
     pub proven: Vec<(Route, Checkpoint)>,
 }
@@ -156,7 +160,7 @@ impl<'a> Readiness<'a> {
         }
     }
 
-    /// Applies all rules to those of `names` that are not promoted.
+    /// Applies all rules to `names`, except to promoted topics and the backups of deleted ones.
     pub async fn assess(
         &mut self,
         clusters: &mut Clusters<'_>,
@@ -165,9 +169,9 @@ impl<'a> Readiness<'a> {
     ) {
         let mut names = names.to_vec();
         names.retain(|name| {
-            !situation
-                .copy(name)
-                .is_ok_and(|it| it.current_promotion().is_some())
+            !situation.copy(name).is_ok_and(|it| {
+                it.current_promotion().is_some() || it.binding.keep && situation.is_deleted(name)
+            })
         });
         self.assess_copies(situation, &names).await;
         names.retain(|it| self.found.worst(it) < Some(Severity::Unknown));
@@ -235,6 +239,9 @@ impl<'a> Readiness<'a> {
             return Ok(Vec::new());
         }
         let copy = situation.copy(name)?;
+        if situation.is_deleted(name) {
+            return Err(source_deleted(name));
+        }
         let count = situation.source.topology.topic(name)?.partition_count();
         if copy.configs.state == MirrorState::None {
             let message = format!("{name} was made writable without a promotion");
@@ -325,6 +332,10 @@ impl<'a> Readiness<'a> {
         }
         Ok(())
     }
+}
+
+pub fn source_deleted(name: &str) -> Failure {
+    Failure::failed(format!("{name}: {SOURCE_DELETED}"))
 }
 
 /// Returns the obstacle for a topic without a copy, and fails if it cannot get one.

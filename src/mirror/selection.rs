@@ -30,9 +30,9 @@ pub struct RunFlags {
 /// What all runs for one source have selected.
 #[derive(Default)]
 pub struct Selected {
-    /// The selections that no later run with the same `--topics` has replaced.
+    /// The selections that no later run has replaced.
     all: Vec<Selection>,
-    /// Those of them whose runs were the last to report.
+    /// Those of them that have unpromoted copies, or whose runs were the last to report.
     pub current: Vec<Selection>,
     pub has_groups: bool,
     pub has_acls: bool,
@@ -52,25 +52,47 @@ impl RunFlags {
 }
 
 impl Selected {
-    pub fn of(state: &State, cluster_id: &str, timing: &Timing) -> Result<Self, Failure> {
-        let runs = state.errors.iter().filter_map(|(key, report)| {
-            key.strip_prefix(cluster_id)?.strip_prefix(' ')?;
-            Some((report.flags.as_ref()?, report.time_ms))
-        });
-        let newest_ms = runs.clone().map(|it| it.1).max().unwrap_or(0);
+    /// Later runs replace a selection if one has the same `--topics`, or if they select or exclude
+    /// all of its unpromoted copies.
+    pub fn of(
+        state: &State,
+        cluster_id: &str,
+        target: &Topology,
+        timing: &Timing,
+    ) -> Result<Self, Failure> {
+        let mut runs = Vec::new();
+        for (key, report) in &state.errors {
+            let is_of_source = key.rsplit_once(' ').is_some_and(|it| it.0 == cluster_id);
+            if let Some(flags) = report.flags.as_ref().filter(|_| is_of_source) {
+                let selection = Selection::new(flags.topics.as_deref(), flags.exclude.as_deref())?;
+                runs.push((flags, selection, report.time_ms));
+            }
+        }
+        let newest_ms = runs.iter().map(|it| it.2).max().unwrap_or(0);
         let mut selected = Self::default();
-        for (flags, reported_ms) in runs.clone() {
-            let mut others = runs.clone().map(|it| it.0).filter(|it| *it != flags);
-            if others.any(|it| it.topics == flags.topics && it.started_ms > reported_ms) {
+        for (flags, selection, reported_ms) in &runs {
+            let mut copies = copies_of(state, cluster_id, target);
+            copies.retain(|it| selection.contains(it));
+            let mut later = Vec::from_iter(&runs);
+            later.retain(|it| it.0 != *flags && it.0.started_ms > *reported_ms);
+            let is_restarted = later.iter().any(|it| it.0.topics == flags.topics);
+            // A run that selects none of the copies works beside this one, whatever it excludes.
+            later.retain(|it| copies.iter().any(|name| it.1.contains(name)));
+            copies.retain(|it| !state.promotions.contains_key(&target.topics[it].id));
+            let is_taken_over = |name: &Arc<str>| {
+                later
+                    .iter()
+                    .any(|it| it.1.contains(name) || it.1.excludes(name))
+            };
+            if is_restarted || !later.is_empty() && copies.iter().all(is_taken_over) {
                 continue;
             }
-            let selection = Selection::new(flags.topics.as_deref(), flags.exclude.as_deref())?;
-            if newest_ms.abs_diff(reported_ms) <= millis(timing.stale) {
+            if !copies.is_empty() || newest_ms.abs_diff(*reported_ms) <= millis(timing.stale) {
                 selected.current.push(selection.clone());
                 selected.has_groups |= !flags.skips_groups;
                 selected.has_acls |= !flags.skips_acls;
             }
-            selected.all.push(selection);
+            selected.all.push(selection.clone());
         }
         Ok(selected)
     }
@@ -88,10 +110,10 @@ impl Selected {
 }
 
 /// Returns the target's topics that were copied from this source.
-pub fn copies_of(state: &State, source: &Topology, target: &Topology) -> Vec<Arc<str>> {
+pub fn copies_of(state: &State, cluster_id: &str, target: &Topology) -> Vec<Arc<str>> {
     let topics = target.topics.iter().filter(|(_, topic)| {
         let binding = state.bindings.get(&topic.id);
-        binding.is_some_and(|it| it.cluster_id == source.cluster_id)
+        binding.is_some_and(|it| it.cluster_id == cluster_id)
     });
     topics.map(|(name, _)| name.clone()).collect()
 }

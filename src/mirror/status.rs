@@ -13,7 +13,7 @@ use crate::routing::Client;
 use crate::selection::Selected;
 use crate::state::{Parts, Progress, State, TopicState};
 use crate::tasks::{Context, millis};
-use crate::topics::{View, check_state};
+use crate::topics::{SOURCE_DELETED, View, check_state};
 use crate::{RunOptions, Timing};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
@@ -168,7 +168,10 @@ fn mark_excluded(
 ) -> Result<BTreeSet<Arc<str>>, Failure> {
     let mut by_source = BTreeMap::new();
     for source in BTreeSet::from_iter(state.bindings.values().map(|it| &it.cluster_id)) {
-        by_source.insert(source, Selected::of(state, source, timing)?);
+        by_source.insert(
+            source,
+            Selected::of(state, source, &target.topology, timing)?,
+        );
     }
     let mut excluded = BTreeSet::new();
     for topic in topics {
@@ -280,6 +283,8 @@ async fn measure(clusters: &mut Clusters<'_>, situation: &Situation, status: &mu
         row.lag = found.lags.get(name).copied();
         if let Some(reason) = found.diverged.get(name) {
             row.set(TopicState::Stopped, reason);
+        } else if situation.is_deleted(name) {
+            row.set(TopicState::SourceDeleted, SOURCE_DELETED);
         }
     }
     for (about, _, failure) in found.obstacles().filter(|it| it.1 > Severity::Traffic) {

@@ -22,8 +22,8 @@ use thalweg_wire::mirror::MirrorState;
 pub const JUST_CREATED: &str = "it has just been created";
 
 /// The reason of the state `SourceDeleted`.
-pub const SOURCE_DELETED: &str = "the source has deleted it; keep the copy, delete it, or make it \
-    writable with `thalweg mirror promote --force`";
+pub const SOURCE_DELETED: &str = "the source has deleted it; keep the copy with `thalweg mirror \
+    run --exclude`, delete it, or make it writable with `thalweg mirror promote --force`";
 
 /// A topic of the target that is in the state `mirroring`, and belongs to this source.
 #[derive(Clone, Debug)]
@@ -197,7 +197,7 @@ impl<'a> TopicSync<'a> {
         source.topology.check_differs_from(&target.topology)?;
         // The state is read last. `reverse` writes it before it sets `mirroring`.
         self.state.update(&mut self.target, Parts::All).await?;
-        let mut known = copies_of(&self.state, &source.topology, &target.topology);
+        let mut known = copies_of(&self.state, &source.topology.cluster_id, &target.topology);
         let is_first_run = known.is_empty();
         known.extend_from_slice(&self.options.topics.probes);
         add_hidden(&mut self.source, &mut source.topology, known, is_selected).await?;
@@ -229,7 +229,7 @@ impl<'a> TopicSync<'a> {
         round.request_bytes_max = configs::request_bytes_max(&self.target, &target.topology).await;
         self.note_later_writes([&source, &target], &mut round)
             .await?;
-        self.forget_obstacles(&round).await?;
+        self.forget_obstacles(&round, &target.topology).await?;
         if !self.suspects.is_empty() {
             self.source.switch_broker();
         }
@@ -261,17 +261,17 @@ impl<'a> TopicSync<'a> {
         self.state.write(&mut self.target, changes).await
     }
 
-    /// Removes the stored obstacles that are overcome, excluded, or no longer reported.
-    async fn forget_obstacles(&mut self, round: &Round) -> Result<(), Failure> {
+    /// Removes the stored obstacles that are overcome, or no longer selected or reported.
+    async fn forget_obstacles(&mut self, round: &Round, target: &Topology) -> Result<(), Failure> {
         let (now_ms, stale_ms) = (
             self.target.context.net.wall_ms(),
             millis(self.options.timing.stale),
         );
-        let selected = Selected::of(&self.state, &round.cluster_id, &self.options.timing)?;
+        let selected = Selected::of(&self.state, &round.cluster_id, target, &self.options.timing)?;
         let outdated = self.state.obstacles.iter().filter(|(name, reported)| {
             match self.options.topics.contains(name) {
                 true => !round.obstacles.contains_key(name.as_str()),
-                false => selected.excludes(name) || now_ms.abs_diff(reported.time_ms) > stale_ms,
+                false => !selected.requires(name) || now_ms.abs_diff(reported.time_ms) > stale_ms,
             }
         });
         let changes = outdated.map(|(name, _)| Change::remove(Key::Obstacle(name.clone())));

@@ -124,15 +124,16 @@ pub async fn verify(
         .assess_with_retries(&mut clusters, &situation, &names)
         .await;
     let mut verification = Verification::of(&readiness.found, &situation, &names);
-    let mut verifier = Verifier {
-        clusters,
-        options,
-        time_to_wait: options.timing.command,
-        routing: None,
-        failing_since: None,
-    };
+    let is_gone = |name: &str| topics.is_empty() && situation.is_deleted(name);
+    let all = &mut verification.topics;
+    for (name, _) in all.extract_if(.., |it| is_gone(&it.0) && it.1.is_equal()) {
+        let message = format!("{name} is not compared, because the source has deleted it");
+        context.info(message);
+    }
+    let mut verifier = Verifier::new(clusters, options);
     for (name, verdict) in &mut verification.topics {
         if situation.has_copy(name)
+            && !is_gone(name)
             && let Err(failure) = verifier.topic(&situation, name, verdict).await
             && !verdict.unverified.contains(&failure.message)
         {
@@ -172,7 +173,17 @@ struct Verifier<'a> {
     failing_since: Option<Ticks>,
 }
 
-impl Verifier<'_> {
+impl<'a> Verifier<'a> {
+    fn new(clusters: Clusters<'a>, options: &'a RunOptions) -> Self {
+        Self {
+            clusters,
+            options,
+            time_to_wait: options.timing.command,
+            routing: None,
+            failing_since: None,
+        }
+    }
+
     async fn topic(
         &mut self,
         situation: &Situation,

@@ -24,8 +24,11 @@ pub async fn offsets_by_group(
     context: &Context<'_>,
     topology: &Topology,
 ) -> Result<ByGroup, Failure> {
-    let (listing, mut all) = (Listing::read(context, topology).await, ByGroup::new());
-    let mut failures = Vec::new();
+    offsets_of(context, &Listing::read(context, topology).await).await
+}
+
+pub async fn offsets_of(context: &Context<'_>, listing: &Listing) -> Result<ByGroup, Failure> {
+    let (mut all, mut failures) = (ByGroup::new(), Vec::new());
     for groups in listing.by_request() {
         for (group, offsets) in groups
             .iter()

@@ -4,6 +4,6 @@
 mod compare;
 mod follow;
 
-pub use compare::{ByGroup, compare_groups, offsets_by_group};
+pub use compare::{ByGroup, compare_groups, offsets_by_group, offsets_of};
 pub use follow::{GroupSync, Limit, Limits, copy_share_configs, further, may_be_used};
 pub use thalweg_client::nonblocking::groups::*;

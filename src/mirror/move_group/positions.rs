@@ -1,6 +1,6 @@
 //! Checks that a group's offsets mean the same on the side that it moves to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::MoveOptions;
 use crate::compare::{Pair, compare_range};
@@ -8,9 +8,9 @@ use crate::copies::{KnownCopy, Situation, stopped};
 use crate::groups::Offsets;
 use crate::network::Side;
 use crate::partitions::{Bound, offset_of};
-use crate::readiness::beyond_end;
+use crate::readiness::moves::{beyond_end, check_mirrored, read_or_reset};
 use crate::retention::excesses;
-use crate::tasks::{Context, some_of};
+use crate::tasks::Context;
 use crate::validate::{Validated, validate};
 use thalweg_base::failure::Failure;
 
@@ -18,41 +18,47 @@ use thalweg_base::failure::Failure;
 pub async fn check(
     context: Context<'_>,
     situation: &Situation,
+    group: &str,
     mut offsets: Offsets,
     options: &MoveOptions,
 ) -> Result<Offsets, Failure> {
     // Kafka before 2.5 keeps the offsets of deleted topics, and a standby those of lost ones.
     let from = situation.side(options.origin());
     offsets.retain(|(topic, _), _| from.topology.topics.contains_key(topic));
-    let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
-    let others = Vec::from_iter(topics.iter().filter(|it| !situation.has_copy(it)));
-    if !others.is_empty() && !options.only_mirrored {
-        return Err(Failure::failed(format!(
-            "it has offsets in topics that are not mirrored, and would lose its position there: \
-             {}. Mirror them too, or use --only-mirrored",
-            some_of(others)
-        )));
-    }
+    check_mirrored(&offsets, |it| {
+        !options.only_mirrored && !situation.has_copy(it)
+    })?;
     offsets.retain(|(topic, _), _| situation.has_copy(topic));
     if offsets.is_empty() {
         return Err(Failure::failed("it has no offsets in mirrored topics"));
     }
-    for topic in topics.iter().filter(|it| situation.has_copy(it)) {
+    for topic in BTreeSet::from_iter(offsets.keys().map(|it| &it.0)) {
         let copy = situation.copy(topic)?;
+        let count = |side| {
+            let found = situation.side(side).topology.topics.get(topic);
+            found
+                .filter(|_| !options.back)
+                .map_or(0, |it| it.partition_count())
+        };
+        // In a partition without an offset, the consumers may start at the log start.
+        let unmoved = (0..count(Side::Source).min(count(Side::Target)))
+            .filter(|it| situation.state.moved_offset(group, copy.id, *it).is_none());
+        let mut positions = BTreeMap::from_iter(unmoved.map(|it| (it, 0)));
         let partitions = offsets.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
-        let positions = Vec::from_iter(partitions.map(|((_, index), it)| (*index, it.offset)));
+        positions.extend(partitions.map(|((_, index), it)| (*index, it.offset)));
         check_topic(context, situation, &copy, &positions, options.back).await?;
         if options.back {
             continue;
         }
         let routes = situation.target.topology.routes(topic)?;
         for excess in excesses(context, &routes, copy.configs).await? {
-            if let Some(committed) = offsets.get(&(topic.clone(), excess.route.index))
-                && excess.is_unread(context, committed.offset).await?
+            if let Some(offset) = positions.get(&excess.route.index)
+                && excess.is_unread(context, *offset).await?
             {
                 return Err(Failure::failed(format!(
                     "it has not read records of {topic} that the target's retention is about to \
-                     delete: {excess}; let it read them first, or raise that retention"
+                     delete: {excess}; raise that retention, {}",
+                    read_or_reset(Side::Source)
                 )));
             }
         }
@@ -64,7 +70,7 @@ async fn check_topic(
     context: Context<'_>,
     situation: &Situation,
     copy: &KnownCopy<'_>,
-    positions: &[(i32, i64)],
+    positions: &BTreeMap<i32, i64>,
     back: bool,
 ) -> Result<(), Failure> {
     // A group may leave a stopped copy if validation shows that its offsets still mean the same.
@@ -74,14 +80,14 @@ async fn check_topic(
         ..copy.clone()
     })?;
     let subjects = positions
-        .iter()
-        .map(|(index, _)| situation.subject(copy, *index));
+        .keys()
+        .map(|index| situation.subject(copy, *index));
     let subjects: Vec<_> = subjects.collect::<Result<_, _>>()?;
     let mut validated = match copy.current_promotion() {
         Some(_) => Vec::new().into_iter(),
         None => validate(context, &subjects).await.into_iter(),
     };
-    for (subject, &(index, offset)) in subjects.iter().zip(positions) {
+    for (subject, (&index, &offset)) in subjects.iter().zip(positions) {
         let (place, pair) = (format!("{}:{index}", copy.name), &subject.pair);
         let starts = match validated.next().transpose()? {
             Some(Validated::Diverged(_))
@@ -109,10 +115,10 @@ async fn check_topic(
         if to > offset.max(from) {
             let side = if back { Side::Source } else { Side::Target };
             return Err(Failure::failed(format!(
-                "it would skip offsets {} to {} of {place}, which {side} has deleted; let it \
-                 read them first",
+                "it would skip offsets {} to {} of {place}, which {side} has deleted; {}",
                 offset.max(from),
-                to - 1
+                to - 1,
+                read_or_reset(if back { Side::Target } else { Side::Source })
             )));
         }
     }

@@ -1,12 +1,17 @@
 //! The rules for open transactions, the offsets of groups, and what retention takes from a group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::moves::{
+    beyond_end, check_mirrored, check_no_leftovers, deleted_groups, further_on_target,
+    read_or_reset,
+};
 use super::{About, Readiness, Severity, topic};
 use crate::batches::Reader;
 use crate::copies::{Clusters, Situation};
-use crate::groups::{ByGroup, offsets_by_group};
+use crate::groups::{ByGroup, Listing, further, offsets_by_group, offsets_of};
+use crate::network::Side;
 use crate::partitions::{Bound, list_offsets, offset_of};
 use crate::permissions;
 use crate::retention::excesses;
@@ -29,16 +34,22 @@ impl Readiness<'_> {
     ) {
         let source = &situation.source.topology;
         let target = &situation.target.topology;
-        let mut groups = [ByGroup::new(), ByGroup::new()];
-        if !self.options.skips_groups {
-            let allowed = permissions::check_sees_all_groups(&mut clusters.source).await;
-            self.found.take(About::Groups, allowed);
-            let read = offsets_by_group(&self.context, source).await;
-            groups[0] = self.found.take(About::Groups, read).unwrap_or_default();
-        }
+        let (mut groups, mut listing) = ([ByGroup::new(), ByGroup::new()], Listing::default());
+        // The target is read first, so that each offset that it has is older than the source's.
         if !self.options.skips_groups || !situation.state.moved_groups.is_empty() {
             let read = offsets_by_group(&self.context, target).await;
             groups[1] = self.found.take(About::Groups, read).unwrap_or_default();
+        }
+        if !self.options.skips_groups {
+            let allowed = permissions::check_sees_all_groups(&mut clusters.source).await;
+            self.found.take(About::Groups, allowed);
+            listing = Listing::read(&self.context, source).await;
+            let read = offsets_of(&self.context, &listing).await;
+            groups[0] = self.found.take(About::Groups, read).unwrap_or_default();
+            let is_listed = |it: &str| !matches!(listing.find(it), Ok(None));
+            self.found
+                .warnings
+                .extend(deleted_groups(situation, &groups[1], is_listed));
         }
         if self.found.has_unknown() {
             return;
@@ -54,11 +65,14 @@ impl Readiness<'_> {
             .await;
         let bytes_max = limits.get(METADATA_LIMIT).and_then(|it| it.parse().ok());
         self.assess_offsets(situation, &groups[0], &ends, bytes_max);
+        self.assess_moves(situation, names, &groups);
         for name in names {
             if self.found.has_unknown() {
                 return;
             }
-            let result = self.assess_retention(situation, name, &groups).await;
+            let result = self
+                .assess_retention(situation, name, &groups, &listing)
+                .await;
             self.found.take(topic(name), result);
         }
     }
@@ -133,58 +147,100 @@ impl Readiness<'_> {
         }
     }
 
+    /// Finds what `move-group` would refuse because of the partitions that a group has offsets in.
+    fn assess_moves(
+        &mut self,
+        situation: &Situation,
+        names: &[Arc<str>],
+        [on_source, on_target]: &[ByGroup; 2],
+    ) {
+        let names = BTreeSet::from_iter(names);
+        let stays = |name: &str| {
+            situation.source.topology.topics.contains_key(name)
+                && !situation.has_copy(name)
+                && !situation.selected.requires(name)
+        };
+        for (identity @ (group, _), offsets) in on_source {
+            let subject = format!("the group {}", Quoted(group));
+            let mut present = on_target.get(identity).cloned().unwrap_or_default();
+            present.retain(|key, _| names.contains(&key.0));
+            if let Err(failure) = check_no_leftovers(situation, group, &present, offsets) {
+                self.found
+                    .add(About::Groups, Severity::Different, about(&subject, failure));
+            }
+            let is_unmoved =
+                |name: &Arc<str>| names.contains(name) && !has_moved(situation, group, name);
+            if offsets.keys().any(|it| is_unmoved(&it.0))
+                && let Err(failure) = check_mirrored(offsets, stays)
+            {
+                self.found.warnings.push(about(&subject, failure).message);
+            }
+            let is_used = |(key, _): &(&(Arc<str>, i32), i64)| {
+                let (id, state) = (
+                    situation.target.topology.topics[&key.0].id,
+                    &situation.state,
+                );
+                state.has_moved(group, id).is_some()
+                    && !state.has_moved_at(group, id, key.1, offsets[key].offset)
+            };
+            if let Some((key, offset)) = further(&present, offsets).find(is_used) {
+                let failure = further_on_target(key, offset);
+                self.found.warnings.push(about(&subject, failure).message);
+            }
+        }
+    }
+
     /// Notes what retention deletes after the promotion, and finds the groups that would lose it.
     async fn assess_retention(
         &mut self,
         situation: &Situation,
         name: &Arc<str>,
         [on_source, on_target]: &[ByGroup; 2],
+        listing: &Listing,
     ) -> Result<(), Failure> {
         let has_moved = |group: &str| has_moved(situation, group, name);
         let is_copied = |group: &str| situation.state.copied_groups.contains_key(group);
         let moved = on_target
             .iter()
-            .filter(|((group, _), _)| has_moved(group) || !is_copied(group));
-        let unmoved = on_source
-            .iter()
-            .filter(|((group, _), _)| !has_moved(group) && !self.is_quick);
+            .filter(|((it, _), _)| has_moved(it) || !is_copied(it));
+        let unmoved = on_source.iter().filter(|((it, _), _)| !has_moved(it));
+        let mut readers = Vec::from_iter(moved.map(|it| (it, Side::Target)));
+        readers.extend(unmoved.map(|it| (it, Side::Source)));
+        readers.retain(|((_, offsets), _)| offsets.keys().any(|it| it.0 == *name));
         let copy = situation.copy(name).ok();
         let is_backup = self.options.keep || copy.as_ref().is_some_and(|it| it.binding.keep);
-        if is_backup || self.is_quick && moved.clone().next().is_none() {
+        if is_backup || self.is_quick && readers.is_empty() {
             return Ok(());
         }
         let side = copy.map_or(&situation.source, |_| &situation.target);
         let configs = situation.source.configs_of(name)?;
         let excesses = excesses(self.context, &side.topology.routes(name)?, configs).await?;
-        if excesses.is_empty() {
-            return Ok(());
+        if !excesses.is_empty() {
+            let note = format!(
+                "after the promotion, retention deletes {}",
+                some_of(&excesses)
+            );
+            self.found.notes.insert((name.clone(), note));
         }
-        let note = format!(
-            "after the promotion, retention deletes {}",
-            some_of(&excesses)
-        );
-        self.found.notes.insert((name.clone(), note));
-        let groups = moved
-            .map(|it| (it, true))
-            .chain(unmoved.map(|it| (it, false)));
-        for (((group, _), offsets), is_on_target) in groups {
+        for (((group, _), offsets), side) in readers {
+            let is_active = listing.groups.get(group).is_some_and(|it| it.has_members);
             for excess in &excesses {
-                let Some(committed) = offsets.get(&(name.clone(), excess.route.index)) else {
+                let committed = offsets.get(&(name.clone(), excess.route.index));
+                let offset = committed.map_or(0, |it| it.offset);
+                if !excess.is_unread(self.context, offset).await? {
                     continue;
+                }
+                let message = unread(group, name, side);
+                let failure = match side {
+                    Side::Target => Failure::try_again(message),
+                    // Its members will probably catch up before they are stopped.
+                    Side::Source if is_active && committed.is_some() => {
+                        self.found.notes.insert((name.clone(), message));
+                        continue;
+                    }
+                    Side::Source => Failure::failed(message),
                 };
-                if !excess.is_unread(self.context, committed.offset).await? {
-                    continue;
-                }
-                let message = unread(group, name);
-                if is_on_target {
-                    self.found.add(
-                        About::Groups,
-                        Severity::Lasting,
-                        Failure::try_again(message),
-                    );
-                } else {
-                    self.found.notes.insert((name.clone(), message));
-                }
+                self.found.add(About::Groups, Severity::Lasting, failure);
                 break;
             }
         }
@@ -197,20 +253,13 @@ fn has_moved(situation: &Situation, group: &str, name: &str) -> bool {
     copy.is_some_and(|it| situation.state.has_moved(group, it.id).is_some())
 }
 
-fn unread(group: &str, name: &str) -> String {
+fn unread(group: &str, name: &str, side: Side) -> String {
     format!(
         "the group {} has not read records of {name} that retention deletes after the promotion; \
-         let it read them, reset its offsets, or first raise the retention on the source",
-        Quoted(group)
+         raise the retention on the source, {}",
+        Quoted(group),
+        read_or_reset(side)
     )
-}
-
-/// Describes a committed offset that the source has not reached, as MirrorMaker 2 can leave it.
-pub fn beyond_end(place: &str, offset: i64, end: i64) -> Failure {
-    Failure::failed(format!(
-        "it is at offset {offset} of {place}, which ends at {end} on the source; correct that \
-         there with `thalweg group reset-offsets`, or delete the group"
-    ))
 }
 
 pub fn open_transaction(route: &Route, offset: i64) -> Failure {

@@ -1,23 +1,28 @@
-//! Checks that `check`, `status`, `verify` and `promote --all` judge the same clusters alike.
+//! Checks that `check`, `status`, `verify`, `move-group --all` and `promote --all` judge the same
+//! clusters alike.
 
 use super::admin::Admin;
 use super::client::Client;
-use super::ledger::ORDERS;
+use super::ledger::{ORDERS, TEMPORARY};
 use super::operator::Operator;
-use super::resets::commit;
-use super::run::Run;
+use super::resets::{commit, delete_offsets};
+use super::run::{GROUPS, Run};
 use super::world::{NEW, OLD};
+use thalweg_mirror::MoveOptions;
 
 pub const ALL_ACCEPT: &str = "check: all commands accept";
 pub const ALL_REFUSE: &str = "check: all commands refuse";
 const DISAGREE: &str = "the commands judge by different rules";
 
 impl Operator {
-    /// Runs the four commands while nothing is written, and returns the refusal of `promote`.
+    /// Runs the commands while nothing is written, and returns the refusal of `promote`.
     pub async fn check_agreement(&self) -> Option<String> {
         let report = self.check().await.expect("there are no faults");
         let status = self.status(true).await.expect("there are no faults");
         let verified = self.verify(&[]).await.expect("there are no faults");
+        if report.problems.is_empty() && !self.options.skips_groups {
+            self.check_moves(&report.warnings).await;
+        }
         let promoted = self.promote(&[]).await;
         let succeeds = promoted
             .as_ref()
@@ -37,6 +42,17 @@ impl Operator {
         self.shared
             .count(if succeeds { ALL_ACCEPT } else { ALL_REFUSE });
         refusal
+    }
+
+    /// Moves all groups after `check` has passed, which must have warned of a lasting refusal.
+    async fn check_moves(&self, warnings: &[String]) {
+        let moved = self.move_with(MoveOptions::default()).await;
+        if let Some(failure) = moved.err().filter(|it| !it.is_retriable())
+            && !warnings.iter().any(|it| failure.message.contains(it))
+        {
+            let detail = format!("{failure:?} {warnings:?}");
+            self.shared.violate(DISAGREE, detail);
+        }
     }
 }
 
@@ -58,14 +74,18 @@ impl Run {
         shared
             .require("run keeps reporting errors", has_no_errors)
             .await?;
-        match shared.below(5) {
+        let mut client = Client::new(shared, OLD);
+        match shared.below(9) {
             0 => {
                 for site in [NEW, OLD] {
                     Admin::new(shared, site).create("taken", 1, &[]).await;
                 }
             }
             1 => Admin::new(shared, NEW).delete_records(ORDERS, 0, 0).await,
-            2 => commit(&mut Client::new(shared, OLD), "ahead", ORDERS, 1 << 40).await,
+            2 => commit(&mut client, "ahead", (0, 1 << 40)).await,
+            3 => delete_offsets(&mut client, GROUPS[0], &[0]).await,
+            4 => delete_offsets(&mut client, GROUPS[0], &[0, 1]).await,
+            5 => Admin::new(shared, OLD).delete(TEMPORARY).await,
             _ => {}
         }
         self.operator.check_agreement().await;

@@ -61,6 +61,7 @@ const EVENTS: &[&str] = &[
     agreement::ALL_REFUSE,
     resets::GROUP_DELETED,
     resets::GROUP_RESET,
+    resets::OFFSETS_DELETED,
     checks::EQUAL_PRODUCER_IDS,
     claims::DIFFERENCE_FOUND,
     claims::RESTARTED,

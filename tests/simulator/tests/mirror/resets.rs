@@ -1,43 +1,78 @@
-//! A group without members, which is reset and deleted on the source while it is copied.
+//! A group without members, which is reset, loses offsets and is deleted on the source while it is
+//! copied.
 
 use super::client::Client;
 use super::consumers::committed_offsets;
 use super::ledger::ORDERS;
 use super::world::{NEW, OLD, Shared, Task};
 use simulator::broker::groups::commit_of;
+use simulator::broker::{name, text};
 use thalweg_client::requests::delete_group;
+use thalweg_wire::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use thalweg_wire::messages::{GroupId, OffsetDeleteRequest};
 
 pub const GROUP_RESET: &str = "admin: group reset";
 pub const GROUP_DELETED: &str = "admin: group deleted";
+pub const OFFSETS_DELETED: &str = "admin: offsets deleted";
 const GROUP: &str = "audit";
 
 pub fn start(shared: &Shared) -> Task {
     shared.spawn(async |shared, stop| {
         let mut client = Client::new(&shared, OLD);
         while !stop.is_set() {
-            if shared.one_in(4) {
-                let request = delete_group(GROUP);
-                client
-                    .call_coordinator((0, GROUP), (&request, 2), |it| it.results[0].error_code)
-                    .await;
-                shared.event(GROUP_DELETED, GROUP);
-            } else {
-                let end = shared.with(|world| {
-                    let partitions = &world.ledger.named(ORDERS).partitions;
-                    partitions.get(&0).map_or(0, |it| it.acknowledged_end)
-                });
-                let offset = shared.below(end as u64 + 1) as i64;
-                commit(&mut client, GROUP, ORDERS, offset).await;
-                shared.event(GROUP_RESET, offset);
+            let partition = shared.below(2) as i32;
+            match shared.below(8) {
+                0 | 1 => delete(&mut client).await,
+                2 => delete_offsets(&mut client, GROUP, &[partition]).await,
+                3 => delete_offsets(&mut client, GROUP, &[0, 1]).await,
+                _ => {
+                    let end = shared.with(|world| {
+                        let partitions = &world.ledger.named(ORDERS).partitions;
+                        partitions
+                            .get(&partition)
+                            .map_or(0, |it| it.acknowledged_end)
+                    });
+                    let offset = shared.below(end as u64 + 1) as i64;
+                    commit(&mut client, GROUP, (partition, offset)).await;
+                    shared.event(GROUP_RESET, offset);
+                }
             }
             shared.sleep_up_to(1_500).await;
         }
     })
 }
 
-/// Commits an offset of partition 0. The request may fail.
-pub async fn commit(client: &mut Client, group: &str, topic: &str, offset: i64) {
-    let request = commit_of(group, topic, &[(0, offset)]);
+/// Deletes the group. The request may fail.
+pub async fn delete(client: &mut Client) {
+    let request = delete_group(GROUP);
+    client
+        .call_coordinator((0, GROUP), (&request, 2), |it| it.results[0].error_code)
+        .await;
+    client.shared.event(GROUP_DELETED, GROUP);
+}
+
+/// Deletes a group's offsets in partitions of `ORDERS`. The request may fail.
+pub async fn delete_offsets(client: &mut Client, group: &str, partitions: &[i32]) {
+    let partition = |it: &i32| OffsetDeleteRequestPartition::default().with_partition_index(*it);
+    let topic = OffsetDeleteRequestTopic::default()
+        .with_name(name(ORDERS))
+        .with_partitions(partitions.iter().map(partition).collect());
+    let request = OffsetDeleteRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(vec![topic]);
+    client
+        .call_coordinator((0, group), (&request, 0), |it| it.error_code)
+        .await;
+    client
+        .shared
+        .event(OFFSETS_DELETED, format_args!("{group} {partitions:?}"));
+}
+
+/// Commits an offset in a partition of `ORDERS`. The request may fail.
+pub async fn commit(client: &mut Client, group: &str, position: (i32, i64)) {
+    let request = commit_of(group, ORDERS, &[position]);
     client
         .call_coordinator((0, group), (&request, 7), |it| {
             it.topics[0].partitions[0].error_code
@@ -45,11 +80,11 @@ pub async fn commit(client: &mut Client, group: &str, topic: &str, offset: i64) 
         .await;
 }
 
-/// Fails unless the target has the source's offset. A deletion is not copied.
+/// Fails unless the target has the source's offsets. A deletion is not copied.
 pub async fn compare(shared: &Shared) -> Result<(), String> {
     let read = async |site| committed_offsets(&mut Client::new(shared, site), GROUP).await;
     match read(OLD).await.zip(read(NEW).await) {
-        Some((source, target)) if source == target || source[0] < 0 => Ok(()),
+        Some((old, new)) if (0..2).all(|it| old[it] == new[it] || old[it] < 0) => Ok(()),
         found => Err(format!("{GROUP} is at {found:?}")),
     }
 }

@@ -206,7 +206,7 @@ fn a_cluster_is_not_copied_to_itself() {
 fn the_copy_of_a_deleted_topic_is_reported_and_kept() {
     script(async |it| {
         it.copy_orders().await;
-        let _mirror = it.operator.supervise(false);
+        let mirror = it.operator.supervise(false);
 
         it.admin(OLD).delete(ORDERS).await;
 
@@ -214,10 +214,11 @@ fn the_copy_of_a_deleted_topic_is_reported_and_kept() {
             .await;
         it.admin(OLD).create(OTHER, 1, &[]).await;
         it.copy().await;
-        assert_eq!(
-            it.operator.promote(&[]).await.expect("one is left").len(),
-            1
-        );
+        it.check_all_refuse("orders: the source has deleted it")
+            .await;
+        drop(mirror);
+        assert_eq!(it.try_copy(&it.operator.excluding(ORDERS)).await, Ok(()));
+        assert_eq!(it.operator.check_agreement().await, None);
         check_has(&it.messages(), "these topics are not promoted");
         check_fails(
             it.promote(ORDERS).await,

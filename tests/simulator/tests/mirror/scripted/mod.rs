@@ -4,7 +4,8 @@
 //! that have compacted differently, `settings` configs, ACLs and quotas, `groups` `move-group`,
 //! `group_changes` resets and deletions of groups, `promotion` both kinds of `promote`, `way_back`
 //! `reverse` and `run --back`, and `limits` rates, sizes and timeouts. `obstacles` has what all
-//! commands refuse, `retention` what a promotion deletes, and `sources` other brokers.
+//! commands refuse, `retention` what a promotion deletes, `selections` which topics a move is
+//! about, and `sources` other brokers.
 
 mod cleanup;
 mod copy;
@@ -15,6 +16,7 @@ mod limits;
 mod obstacles;
 mod promotion;
 mod retention;
+mod selections;
 mod settings;
 mod sources;
 mod way_back;

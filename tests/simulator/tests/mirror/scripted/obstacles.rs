@@ -53,7 +53,6 @@ impl Script {
         self.check_all_refuse(text).await;
 
         let operator = self.operator.selecting(&names(&[narrower]));
-        self.shared.sleep(operator.options.timing.stale).await;
         assert_eq!(self.try_copy(&operator).await, Ok(()));
         assert_eq!(operator.check_agreement().await, None);
     }
@@ -80,6 +79,19 @@ fn a_denied_prefix_fails_every_command_if_an_expression_may_match_it() {
         it.operator = it.operator.selecting(&names(&[".*ers?"]));
 
         it.check_refused_until_selected("among ot*", "or.*").await;
+    });
+}
+
+#[test]
+fn a_denied_prefix_holds_up_nothing_if_an_expression_cannot_match_it() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        let action = Operation::All.on_topic("or.salaries");
+        let it = it.denied(action, PatternType::Prefixed).await;
+
+        let operator = it.operator.selecting(&names(&["or.ers.*"]));
+
+        assert_eq!(it.try_copy(&operator).await, Ok(()));
+        assert_eq!(operator.check_agreement().await, None);
     });
 }
 
@@ -130,6 +142,7 @@ fn a_topic_that_an_acl_hides_fails_every_command_until_it_is_excluded() {
             it.check_all_refuse(text).await;
             assert_eq!(it.try_copy(&it.operator.excluding("ot.*")).await, Ok(()));
             assert_eq!(it.operator.check_agreement().await, None);
+            check_has(&it.messages(), "the source's ACLs hide them: ot");
         });
     }
 }

@@ -1,5 +1,7 @@
 //! A copy keeps what its source has, and its promotion takes no unread record from a moved group.
 
+use super::super::consumers::Member;
+use super::super::resets;
 use super::groups::GROUP;
 use super::*;
 use simulator::broker::produce_of;
@@ -29,14 +31,13 @@ fn with_timestamp(timestamp: i64, test: impl AsyncFnOnce(&Script)) {
 #[test]
 fn expired_records_stay_until_a_moved_group_has_read_them() {
     with_timestamp(1, async |it| {
-        let report = it.operator.check().await.expect("it is read");
-        check_has(&report.warnings, "the group 'g' has not read");
+        it.check_all_refuse("reset-offsets` on the source").await;
         it.operator
             .move_group(GROUP, false)
             .await
             .expect("it moves");
 
-        it.check_all_refuse("the group 'g' has not read").await;
+        it.check_all_refuse("reset-offsets` on the target").await;
         assert_eq!(it.log(NEW, ORDERS).await.start, 0);
 
         it.commit(NEW, GROUP, (ORDERS, 2)).await;
@@ -44,6 +45,42 @@ fn expired_records_stay_until_a_moved_group_has_read_them() {
         check_has(&promoted[0].notes, "deletes offsets 0 to 1 (retention.ms)");
         assert_eq!(it.config("retention.ms").as_deref(), Some("604800000"));
         it.check_late_group_is_refused().await;
+    });
+}
+
+#[test]
+fn an_active_group_that_is_behind_expired_records_is_only_a_warning() {
+    with_timestamp(1, async |it| {
+        let _member = Member::join_only(&it.shared, GROUP, OLD).await;
+
+        let report = it.operator.check().await.expect("it is read");
+
+        assert_eq!(report.problems, [""; 0]);
+        check_has(&report.warnings, "the group 'g' has not read");
+    });
+}
+
+#[test]
+fn a_partition_without_an_offset_counts_as_unread() {
+    with_timestamp(1, async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 5)).await;
+        resets::commit(&mut it.client(OLD), "partial", (1, 0)).await;
+        it.copy().await;
+
+        it.check_all_refuse("the group 'partial' has not read")
+            .await;
+        let moved = it.operator.move_group("partial", false).await;
+        moved.expect("it can read them on the target");
+        it.check_all_refuse("--to-latest").await;
+
+        it.commit(NEW, "partial", (ORDERS, 5)).await;
+        assert_eq!(it.operator.check_agreement().await, None);
+        resets::commit(&mut it.client(OLD), "late", (1, 0)).await;
+        check_fails(
+            it.operator.move_group("late", false).await,
+            FAILED,
+            "--to-latest",
+        );
     });
 }
 
