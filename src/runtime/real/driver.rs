@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::doorbell::Doorbell;
 use super::error::RunError;
 use super::external::{ExecutorConfig, ExternalDriver};
-use super::mesh::Doorbell;
 use super::ring::Ring;
 use super::ring::kernel::KernelRing;
 use super::ring::threads::ThreadRing;

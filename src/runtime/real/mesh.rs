@@ -1,17 +1,16 @@
 //! Cross-thread messages to a core: shard messages, disk, bind and dial results, and shutdown.
 
 use std::fs::File;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use socket2::Socket;
 
+use super::doorbell::Doorbell;
 use super::handshake::Step;
 use crate::disk::{DiskDone, DiskError, FileId};
 use crate::event::{Bound, DialRefusal, DialTicket};
-use crate::system::{self, Errno};
+use crate::system::Errno;
 use thalweg_base::{ByteCount, ShardId};
 
 /// The most messages for which a core keeps memory between turns, for each other core.
@@ -61,57 +60,6 @@ pub(super) enum Envelope<M> {
     SocketMemory(ByteCount),
     /// A shutdown request for all shards.
     Stop,
-}
-
-/// An eventfd that wakes a sleeping core.
-pub(super) struct Doorbell {
-    eventfd: OwnedFd,
-    /// True while the core sleeps or is about to. The thread that clears it signals the eventfd.
-    asleep: AtomicBool,
-}
-
-impl Doorbell {
-    pub(super) fn new() -> Result<Self, Errno> {
-        Ok(Self {
-            eventfd: system::new_nonblocking_eventfd()?,
-            asleep: AtomicBool::new(false),
-        })
-    }
-
-    pub(super) fn descriptor(&self) -> RawFd {
-        self.eventfd.as_raw_fd()
-    }
-
-    /// Returns another descriptor of the eventfd.
-    pub(super) fn duplicate(&self) -> Result<OwnedFd, Errno> {
-        let duplicate = self.eventfd.try_clone();
-        duplicate.map_err(|error| system::errno_of(&error))
-    }
-
-    /// Resets the eventfd's count.
-    pub(super) fn take_count(&self) {
-        system::read_eventfd(self.descriptor());
-    }
-
-    /// Wakes the core if it sleeps. The message must already be in its channel.
-    pub(super) fn ring(&self) {
-        // Pairs with the fence in `mark_asleep`: either we see `asleep`, or the core sees our
-        // message when it rechecks its channel.
-        fence(Ordering::SeqCst);
-        if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::Relaxed) {
-            system::signal_eventfd(self.descriptor());
-        }
-    }
-
-    /// Announces that the core is about to sleep. It must check its channel again afterwards.
-    pub(super) fn mark_asleep(&self) {
-        self.asleep.store(true, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
-    }
-
-    pub(super) fn mark_awake(&self) {
-        self.asleep.store(false, Ordering::Relaxed);
-    }
 }
 
 /// The sending end of a core's channel, FIFO per sender. It is unbounded: shards limit their

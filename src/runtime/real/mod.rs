@@ -16,6 +16,7 @@ mod descriptors;
 mod dial;
 mod directory;
 mod disks;
+mod doorbell;
 mod driver;
 mod endpoint;
 mod error;

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::doorbell::Doorbell;
 use super::error::RunError;
-use super::mesh::Doorbell;
 use crate::log_queue;
 use thalweg_base::Span;
 

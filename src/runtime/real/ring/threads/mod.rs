@@ -14,8 +14,8 @@ use std::time::Duration;
 use self::readiness::Readiness;
 use self::workers::Workers;
 use super::{Completion, REAP_MAX, Tag, Transfer};
+use crate::real::doorbell::Doorbell;
 use crate::real::error::RunError;
-use crate::real::mesh::Doorbell;
 use crate::system::{self, Errno};
 use thalweg_base::Ticks;
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
 use super::super::{Completion, Tag, Transfer, TransferKind};
+use crate::real::doorbell::Doorbell;
 use crate::real::error::RunError;
-use crate::real::mesh::Doorbell;
 use crate::system::{self, Errno};
 
 /// Disk threads per core. Beside its reads, a journal has two write groups and a flush in flight,
