@@ -505,7 +505,8 @@ fn is_in_use(watched: &mut WatchedSpare) -> bool {
         return true;
     }
     // Clear the flag first, so that a thread that stores a later spare requests a new watch.
-    reserve.watched.store(false, Ordering::SeqCst);
+    // Unlike a store, a swap also makes the spare of a thread that found the flag set visible here.
+    reserve.watched.swap(false, Ordering::SeqCst);
     if let Some(spare) = reserve.pop_spare() {
         spare.free_in_slices();
     }
