@@ -14,9 +14,10 @@ MIN_ISR = 2
 
 
 class Workload:
-    def __init__(self, bootstrap):
+    def __init__(self, bootstrap, security=None):
         self.config = {"bootstrap.servers": bootstrap, "log_level": 0,
                        "socket.connection.setup.timeout.ms": 1000, "reconnect.backoff.max.ms": 200}
+        self.config |= security or {}
         admin = AdminClient(self.config)
         # With the cluster's defaults, which `isrs` checks.
         admin.create_topics([NewTopic(TOPIC, PARTITIONS)])[TOPIC].result(60)

@@ -25,7 +25,8 @@ STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     loadgen/cross_check_pipeline.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
-    tests/nodes/{console_node,formats,metrics_pipeline}.py)
+    tests/nodes/{console_node,formats,metrics_pipeline}.py
+    tests/deploy/{api_server,helm,helm_release,helm_values}.py)
 
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
@@ -45,7 +46,7 @@ step_python_lint() {
 
 step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
-        tests/run .ci/run tests/runner/fake_run \
+        tests/run .ci/run tests/runner/fake_run tuning/helm/files/start.sh \
         tuning/packages/debian/preinst tuning/packages/profile-guided
 }
 

@@ -28,7 +28,8 @@ on_change 'loadgen/cross* loadgen/src/java tests/clients/go/fixed_rate' cross_ch
 on_change 'Cargo.toml Cargo.lock' crates instructions
 on_change 'tuning/packages tuning/thalweg.service tests/installed' installed
 on_change 'tuning/Dockerfile tuning/image tests/installed' testcontainers
-on_change 'tuning/*.yaml tests/deploy' deployed
+on_change 'tuning/compose.yaml tuning/kubernetes.yaml tests/deploy' deployed
+on_change 'tuning/helm tests/deploy' helm
 
 # The tests themselves.
 on_change 'benches/instructions*' instructions

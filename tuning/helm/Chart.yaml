@@ -1,0 +1,7 @@
+apiVersion: v2
+name: thalweg
+description: A distributed commit log that speaks the Kafka protocol
+type: application
+version: 0.4.0
+appVersion: 0.4.0
+kubeVersion: ">=1.31.0-0"

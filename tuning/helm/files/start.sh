@@ -1,0 +1,33 @@
+#!/bin/sh
+# Adds the flags that differ between the pods of a StatefulSet, and starts the broker.
+set -eu
+
+if [ "$NODE_ID" -le "$INITIAL_NODES" ] && [ "$INITIAL_NODES" -gt 1 ]; then
+    set -- "$@" "--peers=$INITIAL_PEERS"
+else
+    set -- "$@" "--peer-address=$POD.$DOMAIN:9192"
+    if [ "$NODE_ID" -gt 1 ]; then
+        set -- "$@" "--join=${POD%-*}-1.$DOMAIN:9192"
+    elif [ "$NODES" -gt 1 ] && [ ! -e /data/manifest.toml ]; then
+        # The first node of a grown cluster has lost its volume, and must not form a second cluster.
+        set -- "$@" "--join=${POD%-*}-2.$DOMAIN:9192"
+    fi
+fi
+
+if [ -n "${ZONE+set}" ]; then
+    if [ -z "$ZONE" ]; then
+        echo "racks.fromZones: this pod has no label topology.kubernetes.io/zone. Its machine" \
+            "needs that label, and Kubernetes 1.34 needs the feature gate" \
+            "PodTopologyLabelsAdmission. Delete the pod after you have corrected that." >&2
+        exit 78
+    fi
+    set -- "$@" "--override=broker.rack=$ZONE"
+fi
+
+advertised=INTERNAL://$POD.$DOMAIN:9092
+if [ -n "${EXTERNAL_HOST:-}" ]; then
+    port=${EXTERNAL_PORT:-$((FIRST_NODE_PORT + NODE_ID - 1))}
+    advertised=$advertised,EXTERNAL://$EXTERNAL_HOST:$port
+fi
+
+exec thalweg serve "--node-id=$NODE_ID" "--advertise=$advertised" "$@"

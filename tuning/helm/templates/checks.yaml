@@ -1,0 +1,76 @@
+{{- /* Refuses combinations of values that cannot work. This file renders no object. */}}
+{{- $nodes := int .Values.nodes }}
+
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,43}[a-z0-9])?$" .Release.Name) }}
+  {{- fail (cat "The name of the release becomes a host name, so it must begin with a letter, and"
+      "have at most 45 lower-case letters, digits and hyphens.") }}
+{{- end }}
+
+{{- if gt (int .Values.initialNodes) $nodes }}
+  {{- fail "initialNodes is greater than nodes, so the first start would never finish." }}
+{{- end }}
+
+{{- range .Values.removedNodes }}
+  {{- if le (int .) $nodes }}
+    {{- fail (cat "removedNodes has node" (int .) "although nodes is" $nodes "and includes it."
+        "Only the highest nodes can be removed. To scale up, empty the list with"
+        "--set-json 'removedNodes=[]'.") }}
+  {{- end }}
+{{- end }}
+
+{{- $reserved := dict
+    "nodes" "(node|broker)\\.id|peers|join|peer\\.(join|address)|process\\.roles"
+    "initialNodes" "controller\\.(quorum\\.(voters|bootstrap\\.servers)|listener\\.names)"
+    "external" "listen|advertise|(advertised\\.)?listeners|listener\\.security\\.protocol\\.map"
+    "storage" "data\\.dir|log\\.dirs?"
+    "cores" "cores"
+    "ioUring" "driver"
+    "serviceMonitor" "metrics"
+    "racks" "broker\\.rack"
+    "peerSecret" "peer\\.secret\\.file"
+    "tls" "ssl\\.(certificate|key|keystore)\\.location"
+    "auth" "sasl\\.initial\\.users\\.file|super\\.users" }}
+{{- range $key, $_ := .Values.config }}
+  {{- range $value, $pattern := $reserved }}
+    {{- if regexMatch (printf "^(%s)$" $pattern) (replace "-" "." $key) }}
+      {{- fail (cat "config:" $key "is managed by the chart. See" $value "in values.yaml.") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if gt (int (get .Values.config "default.replication.factor")) $nodes }}
+  {{- fail "config: default.replication.factor is greater than nodes, so topics would fail." }}
+{{- end }}
+
+{{- if and .Values.racks.fromZones (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version) }}
+  {{- fail (cat "racks.fromZones needs Kubernetes 1.35, or 1.34 with the feature gate"
+      "PodTopologyLabelsAdmission, but this is" .Capabilities.KubeVersion.Version) }}
+{{- end }}
+
+{{- with .Values.external }}
+  {{- if .enabled }}
+    {{- if not (or .allowInsecure (and $.Values.tls.secret $.Values.auth.secret)) }}
+      {{- fail (cat "external.enabled needs tls.secret and auth.secret. On a trusted network, set"
+          "external.allowInsecure instead.") }}
+    {{- end }}
+    {{- if eq .type "LoadBalancer" }}
+      {{- if or (not .host) (and (gt $nodes 1) (not (contains "{node}" .host))) }}
+        {{- fail (cat "external.host must give each load balancer its own name, such as"
+            "broker-{node}.example.org.") }}
+      {{- end }}
+    {{- else if gt (add .firstNodePort $nodes) 65536 }}
+      {{- fail "external.firstNodePort is too high to leave a port for each node." }}
+    {{- else if .sourceRanges }}
+      {{- fail "external.sourceRanges has no effect with NodePort. Use a firewall instead." }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- if .Values.serviceMonitor.enabled }}
+  {{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.metricsFrom) }}
+    {{- fail "serviceMonitor.enabled needs Prometheus in networkPolicy.metricsFrom." }}
+  {{- end }}
+  {{- if not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1") }}
+    {{- fail (cat "serviceMonitor.enabled needs the Prometheus Operator, but the cluster has no API"
+        "monitoring.coreos.com/v1.") }}
+  {{- end }}
+{{- end }}

@@ -1,0 +1,50 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels: {{- include "thalweg.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # The nodes must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "thalweg.selector" . | nindent 4 }}
+  ports:
+    - name: clients
+      port: 9092
+    - name: metrics
+      port: 9644
+{{- if .Values.external.enabled }}
+{{- $external := .Values.external }}
+{{- range $index := until (int .Values.nodes) }}
+{{- $node := add1 $index | toString }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $.Release.Name }}-{{ $node }}-external
+  labels: {{- include "thalweg.labels" $ | nindent 4 }}
+  {{- with $external.annotations }}
+  annotations:
+    {{- range $key, $value := . }}
+    {{ quote $key }}: {{ replace "{node}" $node $value | quote }}
+    {{- end }}
+  {{- end }}
+spec:
+  type: {{ $external.type }}
+  # A broker leads partitions before its pod is ready.
+  publishNotReadyAddresses: true
+  {{- with $external.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector:
+    {{- include "thalweg.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $node }}
+  ports:
+    - name: external
+      port: {{ int $external.port }}
+      targetPort: external
+      {{- if eq $external.type "NodePort" }}
+      nodePort: {{ add $external.firstNodePort $index }}
+      {{- end }}
+{{- end }}
+{{- end }}
