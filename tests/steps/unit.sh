@@ -13,9 +13,16 @@ step allocations   ci        60 idle   - 'fuzzed decoders and a simulated broker
 step replay_seeds  ci        30 idle   - 'tests/replay repeats a seed of each simulation'
 step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
 step hours         rotating 120 idle   - 'memory and disk use stay bounded in a long simulated run'
+step atomics       rotating  60 idle   - "the runtime's own atomics are right under the memory model"
 step mutated       rotating  60 shared - 'a live broker answers mutated frames as predicted'
 
 step_tidy() { tested tidy; }
+
+step_atomics() {
+    local models=(--manifest-path tests/loom/Cargo.toml --locked -q --target-dir "$TARGET/loom")
+    twice cargo fetch --manifest-path tests/loom/Cargo.toml --locked &&
+        cargo clippy "${models[@]}" -- -D warnings && cargo run "${models[@]}"
+}
 
 # The simulated brokers and clusters have steps of their own, which can run beside others.
 step_unit_tests() { cargo_test --lib --exclude simulator; }
