@@ -18,7 +18,8 @@ LINT_OPTIONS=(--locked --target-dir "$TARGET/lint" --config profile.dev.debug=fa
 CHECKED=("${LINT_OPTIONS[@]}" --workspace)
 
 step_format() {
-    cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check
+    cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check &&
+        cargo fmt --manifest-path tests/loom/Cargo.toml --check
 }
 
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
@@ -47,7 +48,8 @@ step_python_lint() {
 step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
         tests/run .ci/run tests/runner/fake_run tuning/helm/files/start.sh \
-        tuning/packages/debian/preinst tuning/packages/profile-guided
+        tuning/packages/debian/preinst tuning/packages/{profile-guided,release} \
+        tests/installed/release.sh
 }
 
 step_go_lint() {
