@@ -62,6 +62,16 @@ fn the_readme_names_every_file_and_no_other() {
 }
 
 #[test]
+fn the_helm_chart_has_the_version_of_the_program() {
+    let chart = read("helm/Chart.yaml");
+
+    for key in ["version", "appVersion"] {
+        let line = format!("{key}: {}", env!("CARGO_PKG_VERSION"));
+        assert!(chart.lines().any(|it| it == line), "it lacks {line}");
+    }
+}
+
+#[test]
 fn every_script_parses_and_rejects_unknown_arguments() {
     let scripts = names("").into_iter().filter(|name| name.ends_with(".sh"));
     let scripts: Vec<String> = scripts.collect();
