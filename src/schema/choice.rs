@@ -6,14 +6,15 @@ use thalweg_base::Quoted;
 use uuid::Uuid;
 
 use crate::error::{DataError, DecodeError};
+use crate::files;
 use crate::frame::{Frame, Part};
 use crate::input::Input;
-use crate::limits::{Budget, REFERENCES_MAX, SCHEMA_BYTES_MAX, SCHEMA_WITH_REFERENCES_BYTES_MAX};
+use crate::limits::RecordLimits;
 use crate::output::Output;
 use crate::protobuf::otlp::{self, SIGNALS, Signal};
-use crate::protobuf::{self, raw};
+use crate::protobuf::{self, Types, raw};
 use crate::registry::Decoder;
-use crate::schema::{Decoded, Format, Schema};
+use crate::schema::{Decoded, Schema};
 
 pub const FORMAT_NAMES: &str = "auto, text, otlp_metrics, otlp_logs, otlp_traces, protobuf_raw, \
     subject:NAME, int16, int32, int64, float, double or uuid";
@@ -45,22 +46,27 @@ type Write = fn(&[u8], &mut Output) -> Result<(), DataError>;
 pub struct Choice {
     /// One of `FORMAT_NAMES`, or empty.
     pub format: String,
-    /// The texts of `.avsc` or `.proto` files. Those of Avro follow the ones whose types they use.
+    /// The texts of `.avsc` or `.proto` files, in any order.
     pub files: Vec<String>,
     /// The name of the Protobuf message in the files or the subject, or empty.
     pub message: String,
 }
 
 /// A format that is ready to decode.
-pub struct Chosen(Kind);
+pub struct Chosen {
+    kind: Kind,
+    /// The subject, if one is chosen. Its latest schema is only for data that names no other.
+    subject: Option<Arc<str>>,
+    limits: RecordLimits,
+}
 
 enum Kind {
     Text,
     Primitive(&'static str, Write),
     Otlp(&'static Signal),
     RawProtobuf,
-    /// An Avro or JSON schema, or a Protobuf schema with the index of a message.
-    Schema(Arc<Schema>, usize),
+    /// An Avro or JSON schema, or a Protobuf schema with the index of a message, if one is clear.
+    Schema(Arc<Schema>, Option<usize>),
 }
 
 impl Choice {
@@ -72,45 +78,72 @@ impl Choice {
         let invalid = |why: &str| Err(DecodeError::Invalid(why.to_owned()));
         let name = self.format.trim().to_ascii_lowercase().replace('-', "_");
         let is_auto = matches!(name.as_str(), "" | "auto");
-        let schema = match (self.format.trim().strip_prefix("subject:"), decoder) {
+        let subject = self.format.trim().strip_prefix("subject:").map(str::trim);
+        let chosen = |kind| Chosen {
+            kind,
+            subject: subject.map(Arc::from),
+            limits: RecordLimits::default(),
+        };
+        let schema = match (subject, decoder) {
             _ if !self.files.is_empty() && !is_auto => {
                 return invalid("choose either a format or a schema file");
             }
-            _ if !self.files.is_empty() => Arc::new(parse_files(&self.files).map_err(unusable)?),
-            (Some(subject), Some(decoder)) => decoder.latest(subject.trim())?,
+            _ if !self.files.is_empty() => Arc::new(files::parse(&self.files).map_err(unusable)?),
+            (Some(subject), Some(decoder)) => decoder.latest(subject)?,
             (Some(_), None) => return invalid("a subject needs the URL of a schema registry"),
             _ if !self.message.is_empty() => {
                 return invalid("a message needs a .proto file or a subject");
             }
             _ if is_auto => return Ok(None),
-            _ => return built_in(&name).map(|it| Some(Chosen(it))),
+            _ => return built_in(&name).map(|it| Some(chosen(it))),
         };
         let message = Some(self.message.trim()).filter(|it| !it.is_empty());
         let message = match (&*schema, message) {
-            (Schema::Protobuf(types), _) => types.find(message).map_err(unusable)?,
-            (_, None) => 0,
+            // Framed records name their messages themselves.
+            (Schema::Protobuf(types), None) if subject.is_some() => types.find(None).ok(),
+            (Schema::Protobuf(types), _) => Some(types.find(message).map_err(unusable)?),
+            (_, None) => None,
             (_, Some(_)) => return invalid("only a Protobuf schema has messages"),
         };
-        Ok(Some(Chosen(Kind::Schema(schema, message))))
+        Ok(Some(chosen(Kind::Schema(schema, message))))
     }
 }
 
 impl Chosen {
-    /// Decodes a key or value, and skips a registry's framing. Returns `None` for `text`.
+    #[must_use]
+    pub fn with_limits(self, limits: RecordLimits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Decodes a key or value, whose framing is `frame`. With a subject, the id in the framing
+    /// selects the schema, because versions may differ in the order of their fields. Returns `None`
+    /// for `text`.
     ///
     /// # Errors
-    /// Why the data does not have this format.
-    pub fn decode(&self, data: &[u8]) -> Result<Option<Decoded>, String> {
-        let (what, decoded) = match &self.0 {
+    /// Why the data does not have this format, or why the registry has not answered.
+    pub fn decode(
+        &self,
+        data: &[u8],
+        frame: Option<Frame<'_>>,
+        decoder: Option<&mut Decoder>,
+    ) -> Result<Option<Decoded>, DecodeError> {
+        let limits = self.limits;
+        let (what, decoded) = match &self.kind {
             Kind::Text => return Ok(None),
-            Kind::Primitive(name, write) => (*name, Decoded::written(name, |out| write(data, out))),
+            Kind::Primitive(name, write) => (
+                *name,
+                Decoded::written(name, limits, |out| write(data, out)),
+            ),
             Kind::Otlp(signal) => {
                 let write = |out: &mut _| write_otlp(signal, message_bytes(data)?, out);
-                (signal.format, Decoded::written(signal.format, write))
+                (
+                    signal.format,
+                    Decoded::written(signal.format, limits, write),
+                )
             }
             Kind::RawProtobuf => {
                 let write = |out: &mut _| raw::decode(message_bytes(data)?, out);
-                let decoded = Decoded::written("protobuf_raw", write);
+                let decoded = Decoded::written("protobuf_raw", limits, write);
                 (
                     "Protobuf",
                     decoded.map(|it| Decoded {
@@ -119,10 +152,38 @@ impl Chosen {
                     }),
                 )
             }
-            Kind::Schema(schema, message) => ("the schema", decode_with(schema, *message, data)),
+            Kind::Schema(schema, message) => {
+                if let (Some(subject), Some(frame), Some(decoder)) = (&self.subject, frame, decoder)
+                {
+                    let by_id = decoder.decode_in(subject.clone(), frame);
+                    return by_id
+                        .or_else(|error| self.unframed(frame, data, error))
+                        .map(Some);
+                }
+                let decoded = match &**schema {
+                    Schema::Protobuf(types) => decode_message(types, *message, data, frame, limits),
+                    _ => decode_with(schema, data, limits),
+                };
+                ("the schema", decoded)
+            }
         };
-        let mismatch = |why| format!("the data does not match {what}: {why}");
-        decoded.map(Some).map_err(mismatch)
+        decoded.map(Some).map_err(|it| it.explain(what, limits))
+    }
+
+    /// Decodes Avro that only looks framed, because its first fields are zero.
+    fn unframed(
+        &self,
+        frame: Frame<'_>,
+        data: &[u8],
+        error: DecodeError,
+    ) -> Result<Decoded, DecodeError> {
+        let may_be_unframed = frame.indexes.is_none() && matches!(error, DecodeError::Invalid(_));
+        match &self.kind {
+            Kind::Schema(schema, _) if may_be_unframed && matches!(**schema, Schema::Avro(_)) => {
+                schema.decode(None, data, self.limits).or(Err(error))
+            }
+            _ => Err(error),
+        }
     }
 }
 
@@ -134,7 +195,7 @@ pub fn guess_otlp(data: &[u8]) -> Option<Decoded> {
     input.varint().ok()?;
     matches!(input.0, [0x0a | 0x12 | 0x1a, ..]).then_some(())?;
     SIGNALS.iter().find_map(|signal| {
-        let decoded = Decoded::written(signal.format, |out| {
+        let decoded = Decoded::written(signal.format, RecordLimits::default(), |out| {
             let result = write_otlp(signal, data, out);
             match out.has_unknown_fields {
                 true => Err(DataError::Trailing),
@@ -149,8 +210,12 @@ pub fn guess_otlp(data: &[u8]) -> Option<Decoded> {
     })
 }
 
+/// Cuts the text at the limit on fields too, because the items before it are of use on their own.
 fn write_otlp(signal: &Signal, data: &[u8], out: &mut Output) -> Result<(), DataError> {
-    protobuf::decode(&otlp::TYPES, signal.message(), data, out)
+    match protobuf::decode(&otlp::TYPES, signal.message(), data, out) {
+        Err(DataError::TooManyFields) => Err(DataError::OutputFull),
+        result => result,
+    }
 }
 
 fn built_in(name: &str) -> Result<Kind, DecodeError> {
@@ -174,43 +239,29 @@ fn unusable(why: String) -> DecodeError {
     DecodeError::Invalid(format!("the schema cannot be used: {why}"))
 }
 
-fn parse_files(files: &[String]) -> Result<Schema, String> {
-    let sizes = || files.iter().map(String::len);
-    for (count, limit, unit) in [
-        (
-            sizes().max().unwrap_or(0),
-            SCHEMA_BYTES_MAX,
-            "bytes in a file",
-        ),
-        (sizes().sum(), SCHEMA_WITH_REFERENCES_BYTES_MAX, "bytes"),
-        (files.len(), REFERENCES_MAX, "files"),
-    ] {
-        if count > limit {
-            return Err(format!("it has more than {limit} {unit}"));
-        }
-    }
-    let files = Vec::from_iter(
-        files
-            .iter()
-            .map(|it| it.trim_start_matches('\u{feff}').to_owned()),
-    );
-    let is_json = |text: &String| text.trim_start().starts_with(['{', '[', '"']);
-    let format = match files.iter().filter(|it| is_json(it)).count() {
-        0 => Format::Protobuf,
-        count if count == files.len() => Format::Avro,
-        _ => return Err("its files are a mix of Avro and Protobuf".to_owned()),
+/// Decodes the message that the framing names in the file of `chosen`, or else `chosen` itself.
+fn decode_message(
+    types: &Types,
+    chosen: Option<usize>,
+    data: &[u8],
+    frame: Option<Frame<'_>>,
+    limits: RecordLimits,
+) -> Result<Decoded, DataError> {
+    let unnamed = DataError::Invalid("it has several messages; name the message of the records");
+    let chosen = chosen.ok_or(unnamed)?;
+    let Some(frame) = frame else {
+        return Decoded::of_message(types, chosen, message_bytes(data)?, limits);
     };
-    Schema::parse(format, &files, &mut Budget::default())
+    let (mut rest, mut indexes) = (Input(frame.data), frame.indexes.map(Input));
+    let message = types.select_beside(chosen, indexes.as_mut().unwrap_or(&mut rest))?;
+    Decoded::of_message(types, message, rest.0, limits)
 }
 
-fn decode_with(schema: &Schema, message: usize, data: &[u8]) -> Result<Decoded, DataError> {
-    if let Schema::Protobuf(types) = schema {
-        return Decoded::of_message(types, message, message_bytes(data)?);
-    }
+fn decode_with(schema: &Schema, data: &[u8], limits: RecordLimits) -> Result<Decoded, DataError> {
     // Avro may begin with zeros, so only a failure shows that these are a framing.
-    schema.decode(None, data).or_else(|error| {
+    schema.decode(None, data, limits).or_else(|error| {
         let framed = after_id(data).ok_or(error)?;
-        schema.decode(None, framed)
+        schema.decode(None, framed, limits)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX, RECORD_FIELDS_MAX};
+use crate::limits::{DEPTH_MAX, RecordLimits};
 
 /// Why a key or value that names a schema is not decoded. It displays as a sentence for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,16 @@ pub fn deeper(depth: usize) -> Result<usize, DataError> {
         .ok_or(DataError::TooDeep)
 }
 
+impl DataError {
+    /// Returns the error for data that was read as `format`. A limit is no mismatch.
+    pub fn explain(self, format: impl fmt::Display, limits: RecordLimits) -> DecodeError {
+        DecodeError::Invalid(match self {
+            Self::TooManyFields | Self::OutputFull => limits.exceeded(),
+            _ => format!("the data does not match {format}: {self}"),
+        })
+    }
+}
+
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -53,8 +63,8 @@ impl fmt::Display for DataError {
             Self::Invalid(why) => f.write_str(why),
             Self::WireType { field } => write!(f, "field {field} has the wrong wire type"),
             Self::TooDeep => write!(f, "it is nested more than {DEPTH_MAX} levels deep"),
-            Self::TooManyFields => write!(f, "it has more than {RECORD_FIELDS_MAX} fields"),
-            Self::OutputFull => write!(f, "its JSON exceeds {} MiB", DECODED_BYTES_MAX >> 20),
+            Self::TooManyFields => f.write_str("it has too many fields"),
+            Self::OutputFull => f.write_str("its JSON is too long"),
         }
     }
 }

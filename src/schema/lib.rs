@@ -25,6 +25,7 @@ mod frame;
 mod registry;
 
 mod choice;
+mod files;
 
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,8 @@ mod tests;
 pub use choice::{Choice, Chosen, FORMAT_NAMES, guess_otlp};
 pub use error::DecodeError;
 pub use frame::{Frame, Part, SchemaId};
-pub use limits::{DECODED_BYTES_MAX, RESPONSE_BYTES_MAX, SCHEMA_BYTES_MAX};
+pub use limits::{
+    DECODED_BYTES_MAX, EXCEEDS_LIMIT, RESPONSE_BYTES_MAX, RecordLimits, SCHEMA_BYTES_MAX,
+};
 pub use registry::{Decoder, Registry, Response, Transport};
 pub use schema::Decoded;

@@ -15,6 +15,42 @@ pub const DECODED_BYTES_MAX: usize = 2 << 20;
 /// The fields of a Protobuf record, which are sorted in memory. A packed field counts once.
 pub const RECORD_FIELDS_MAX: usize = 200_000;
 
+/// The words with which the reason begins if a good record is too large to decode.
+pub const EXCEEDS_LIMIT: &str = "it exceeds a limit";
+
+/// The limits on one key or value. The default is for the broker, whose memory others need.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordLimits {
+    pub(crate) json_bytes: usize,
+    pub(crate) fields: usize,
+    pub(crate) remedy: &'static str,
+}
+
+impl Default for RecordLimits {
+    fn default() -> Self {
+        Self {
+            json_bytes: DECODED_BYTES_MAX,
+            fields: RECORD_FIELDS_MAX,
+            remedy: "read it with thalweg consume, or produce smaller records",
+        }
+    }
+}
+
+impl RecordLimits {
+    /// For a command, which has its own process. They hold about 30 MB of OTLP.
+    pub const COMMAND: Self = Self {
+        json_bytes: 128 << 20,
+        fields: 10_000_000,
+        remedy: "produce smaller records",
+    };
+
+    /// Says why a record is not decoded to its end, and what the user can do.
+    pub fn exceeded(self) -> String {
+        let (fields, mib, remedy) = (self.fields, self.json_bytes >> 20, self.remedy);
+        format!("{EXCEEDS_LIMIT} of {fields} fields or {mib} MiB of JSON; {remedy}")
+    }
+}
+
 /// The length at which the name of a record's type is cut.
 pub const TYPE_NAME_BYTES_MAX: usize = 256;
 

@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
 
 use crate::error::{DataError, deeper};
-use crate::limits::DECODED_BYTES_MAX;
+use crate::limits::RecordLimits;
 
 /// The number of digits that 128 bits hold.
 const DECIMAL_DIGITS_MAX: i64 = 38;
@@ -19,11 +19,19 @@ const DECIMAL_DIGITS_MAX: i64 = 38;
 pub struct Output {
     text: Vec<u8>,
     depth: usize,
+    pub limits: RecordLimits,
     /// Whether a Protobuf record had a field that its schema lacks.
     pub has_unknown_fields: bool,
 }
 
 impl Output {
+    pub fn new(limits: RecordLimits) -> Self {
+        Self {
+            limits,
+            ..Self::default()
+        }
+    }
+
     pub fn raw(&mut self, text: &[u8]) -> Result<(), DataError> {
         let fitting = self.fitting(text);
         self.text.extend_from_slice(fitting);
@@ -73,7 +81,7 @@ impl Output {
 
     pub fn string(&mut self, bytes: &[u8]) -> Result<(), DataError> {
         let text = str::from_utf8(bytes).or(Err(DataError::Invalid("a string is not UTF-8")))?;
-        self.scalar(&text[..text.ceil_char_boundary(DECODED_BYTES_MAX)])
+        self.scalar(&text[..text.ceil_char_boundary(self.limits.json_bytes)])
     }
 
     pub fn base64(&mut self, bytes: &[u8]) -> Result<(), DataError> {
@@ -113,7 +121,7 @@ impl Output {
     }
 
     fn fitting<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
-        &bytes[..bytes.len().min(DECODED_BYTES_MAX - self.text.len())]
+        &bytes[..bytes.len().min(self.limits.json_bytes - self.text.len())]
     }
 }
 

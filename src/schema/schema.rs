@@ -2,7 +2,7 @@
 
 use crate::error::DataError;
 use crate::input::Input;
-use crate::limits::{Budget, TYPE_NAME_BYTES_MAX};
+use crate::limits::{Budget, RecordLimits, TYPE_NAME_BYTES_MAX};
 use crate::output::Output;
 use crate::{avro, json, protobuf};
 
@@ -21,7 +21,7 @@ pub struct Decoded {
     pub format: &'static str,
     /// One line, with all digits of 64-bit numbers.
     pub text: String,
-    /// Whether the text ends at `DECODED_BYTES_MAX`, and so is not valid JSON.
+    /// Whether the text ends at one of the `RecordLimits`, and so is not valid JSON.
     pub is_cut: bool,
     /// The full name of the Avro record or Protobuf message.
     pub type_name: Option<String>,
@@ -33,9 +33,10 @@ impl Decoded {
     /// Returns the text that `write` produces.
     pub(crate) fn written(
         format: &'static str,
+        limits: RecordLimits,
         write: impl FnOnce(&mut Output) -> Result<(), DataError>,
     ) -> Result<Self, DataError> {
-        let mut out = Output::default();
+        let mut out = Output::new(limits);
         let is_cut = match write(&mut out) {
             Ok(()) => false,
             Err(DataError::OutputFull) => true,
@@ -62,8 +63,9 @@ impl Decoded {
         types: &protobuf::Types,
         message: usize,
         data: &[u8],
+        limits: RecordLimits,
     ) -> Result<Self, DataError> {
-        let decoded = Self::written("protobuf", |out| {
+        let decoded = Self::written("protobuf", limits, |out| {
             protobuf::decode(types, message, data, out)
         })?;
         Ok(decoded.named(Some(&types.messages[message].full_name)))
@@ -87,18 +89,24 @@ impl Schema {
     }
 
     /// Decodes all of `data`. Protobuf's message indexes are in `indexes`, or else lead the data.
-    pub fn decode(&self, indexes: Option<&[u8]>, data: &[u8]) -> Result<Decoded, DataError> {
+    pub fn decode(
+        &self,
+        indexes: Option<&[u8]>,
+        data: &[u8],
+        limits: RecordLimits,
+    ) -> Result<Decoded, DataError> {
         match self {
             Self::Avro(types) => {
-                let decoded = Decoded::written("avro", |out| avro::decode(types, data, out))?;
+                let decoded =
+                    Decoded::written("avro", limits, |out| avro::decode(types, data, out))?;
                 Ok(decoded.named(avro::type_name(types, data)))
             }
             Self::Protobuf(types) => {
                 let mut data = Input(data);
                 let message = types.select(indexes.map(Input).as_mut().unwrap_or(&mut data))?;
-                Decoded::of_message(types, message, data.0)
+                Decoded::of_message(types, message, data.0, limits)
             }
-            Self::Json => Decoded::written("json_schema", |out| json::decode(data, out)),
+            Self::Json => Decoded::written("json_schema", limits, |out| json::decode(data, out)),
         }
     }
 }

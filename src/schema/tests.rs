@@ -11,7 +11,7 @@ use crate::schema::{Decoded, Format, Schema};
 
 fn decode(format: Format, schema: &str, data: &[u8]) -> Result<Decoded, String> {
     let schema = Schema::parse(format, &[schema.to_owned()], &mut Budget::default())?;
-    Ok(schema.decode(None, data)?)
+    Ok(schema.decode(None, data, Default::default())?)
 }
 
 /// Checks the JSON text, or else the error.

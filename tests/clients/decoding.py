@@ -204,7 +204,7 @@ def check_search_and_bad_records(registry):
         "has no schema 99999": (99999).to_bytes(5, "big"),
         "left over": framed("Count", "long", b"\2\2"),
         "64 levels": framed("List", ["null", "List"], b"\2" * 100_000),
-        "exceeds 2 MiB": framed("Nulls", {"type": "array", "items": "null"}, b"\xfe\xff\xff\x7f"),
+        "MiB of JSON": framed("Nulls", {"type": "array", "items": "null"}, b"\xfe\xff\xff\x7f"),
     }
     one, two = (framed("Count", "long", data) for data in (b"\2", b"\4"))
     produce("mixed", [{"key": two, "value": one}, {"key": (2**40).to_bytes(8, "big"), "value": two},

@@ -12,8 +12,8 @@ use clap::{Arg, ArgAction, ArgMatches};
 use crate::command_config::CommandConfig;
 use crate::{Failure, hint, paths};
 use thalweg_schema::{
-    Choice, Chosen, DECODED_BYTES_MAX, DecodeError, Decoded, Decoder, FORMAT_NAMES, Frame, Part,
-    SCHEMA_BYTES_MAX, guess_otlp,
+    Choice, Chosen, DecodeError, Decoded, Decoder, EXCEEDS_LIMIT, FORMAT_NAMES, Frame, Part,
+    RecordLimits, SCHEMA_BYTES_MAX, guess_otlp,
 };
 use thalweg_server::http::schema_registry::{self, BEARER_SOURCE, BEARER_TOKEN, USER_INFO};
 use thalweg_wire::batch::Record;
@@ -64,7 +64,7 @@ pub fn add_flags(command: clap::Command) -> clap::Command {
         flags.extend([
             flag(format, "FORMAT").help(format!("Decode {part} as {FORMAT_NAMES}")),
             files.help(format!(
-                "Decode {part} with this .proto or .avsc file; repeat it, with imports first"
+                "Decode {part} with this .proto or .avsc file; repeat it for each import"
             )),
             flag(message, "NAME").help(format!("The name of the Protobuf message of {part}")),
         ]);
@@ -141,6 +141,7 @@ impl Decoding {
                 .map(|it| read_schema(it))
                 .collect::<Result<_, _>>()?;
             let chosen = choice.prepare(decoding.decoder.as_mut());
+            let chosen = chosen.map(|it| it.map(|it| it.with_limits(RecordLimits::COMMAND)));
             decoding.chosen[part as usize] = chosen.map_err(|error| {
                 let message = format!("the format of {}s: {error}", part.name());
                 match error {
@@ -171,22 +172,25 @@ impl Decoding {
             return Ok(None);
         };
         let frame = Frame::find(part, data, &record.headers);
-        let decoded = match (&self.chosen[part as usize], &mut self.decoder, frame) {
-            (Some(chosen), ..) => chosen.decode(data).transpose(),
-            (None, Some(decoder), Some(frame)) => match decoder.decode(frame) {
-                Err(DecodeError::Unavailable(why)) => return Err(Failure::unavailable(why)),
-                // Keys of eight bytes are mostly integers, which are not meant to be decoded.
-                Err(DecodeError::Deferred) if part == Part::Key => return Ok(None),
-                Err(error) if part == Part::Key && frame.may_be_integer() => {
-                    return Ok(Some(Err(error.to_string())));
-                }
-                Err(DecodeError::Deferred) => Some(Err("it looks like an integer".to_owned())),
-                result => Some(result.map_err(|it| it.to_string())),
-            },
-            (None, Some(_), None) => Frame::foreign(data).map(Err),
+        let (chosen, decoder) = (&self.chosen[part as usize], self.decoder.as_mut());
+        // Keys of eight bytes are mostly integers, which are not meant to be decoded.
+        let may_be_integer = chosen.is_none() && frame.is_some_and(|it| it.may_be_integer());
+        let decoded = match (chosen, decoder, frame) {
+            (Some(chosen), decoder, _) => chosen.decode(data, frame, decoder).transpose(),
+            (None, Some(decoder), Some(frame)) => Some(decoder.decode(frame)),
+            (None, Some(_), None) => Frame::foreign(data).map(DecodeError::Invalid).map(Err),
             (None, None, _) => None,
         };
-        let outcome = decoded.map(|it| it.and_then(whole));
+        let outcome = match decoded {
+            Some(Err(DecodeError::Unavailable(why))) => return Err(Failure::unavailable(why)),
+            Some(Err(error)) if part == Part::Key && may_be_integer => {
+                return Ok((error != DecodeError::Deferred).then(|| Err(error.to_string())));
+            }
+            Some(Err(DecodeError::Deferred)) => Some(Err("it looks like an integer".to_owned())),
+            // JSON that was cut is not valid, so the record is printed as it is stored.
+            Some(Ok(decoded)) if decoded.is_cut => Some(Err(RecordLimits::COMMAND.exceeded())),
+            other => other.map(|it| it.map_err(|error| error.to_string())),
+        };
         match &outcome {
             Some(Err(why)) => self.on_undecoded(part, partition, record.offset, why)?,
             None if part == Part::Value => self.suggest_format(data),
@@ -206,9 +210,12 @@ impl Decoding {
         let message =
             format!("{key}offset {offset} of partition {partition} is not decoded: {why}");
         if self.stops_at_undecoded {
+            let advice = match why.starts_with(EXCEEDS_LIMIT) {
+                true => "Go on",
+                false => "Check the registry and the format, or go on",
+            };
             return Err(Failure::unavailable(format!(
-                "{message}; it is not committed. Check the registry and the format, or go on with \
-                 --{COMMIT_UNDECODED}"
+                "{message}; it is not committed. {advice} with --{COMMIT_UNDECODED}"
             )));
         }
         if self.warnings.len() < WARNINGS_MAX && self.warnings.insert(why.to_owned()) {
@@ -237,14 +244,6 @@ impl Decoding {
         if let Some(warning) = parts.find_map(|it| self.decoder.as_mut()?.warning_about_text(it)) {
             eprintln!("thalweg: {warning}");
         }
-    }
-}
-
-/// Refuses JSON that was cut, so that the record is printed as it is stored.
-fn whole(decoded: Decoded) -> Result<Decoded, String> {
-    match decoded.is_cut {
-        true => Err(format!("its JSON exceeds {} MiB", DECODED_BYTES_MAX >> 20)),
-        false => Ok(decoded),
     }
 }
 

@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use crate::time::TimeKind;
 
 pub use decode::{decode, type_name};
-pub use parse::parse;
+pub use parse::{parse, parse_unordered};
 
 /// The types of a schema and its references. They refer to each other by index, and may be cyclic.
 pub struct Types {

@@ -1,7 +1,8 @@
 //! Parses Avro schemas. Defaults, aliases and the spelling of names do not affect decoding with the
 //! writer's schema, so they are not checked.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 
 use jiff::SignedDuration;
 use serde_json::Value;
@@ -16,22 +17,55 @@ use crate::time::TimeKind;
 struct Parser<'a> {
     types: Vec<Type>,
     by_full_name: HashMap<String, usize>,
+    /// Whether an unknown name stands for `null`, because a later file may define it.
+    is_declaring: bool,
+    /// The named types that were referred to since this was last emptied.
+    used: Vec<usize>,
     budget: &'a mut Budget,
 }
 
 /// Parses the last of `texts`, which may use the names that the others define.
 pub fn parse(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
-    let mut parser = Parser {
-        types: vec![Type::Null],
-        by_full_name: HashMap::new(),
-        budget,
-    };
-    let mut root = 0;
+    let (mut parser, mut root) = (Parser::new(budget), 0);
     for text in texts {
         let schema = json::parse(text, parser.budget)?;
         root = parser.add(&schema, "", 0)?;
     }
-    let mut all = parser.types;
+    Ok(finish(parser.types, root))
+}
+
+/// Parses the one of `texts` whose types no other one uses.
+pub fn parse_unordered(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
+    if texts.len() == 1 {
+        return parse(texts, budget);
+    }
+    let schemas = texts.iter().map(|it| json::parse(it, budget));
+    let schemas: Vec<Value> = schemas.collect::<Result<_, _>>()?;
+    // The first pass finds the index of each name. The second gives each type the same index.
+    let mut parser = Parser::new(budget);
+    parser.is_declaring = true;
+    for schema in &schemas {
+        parser.add(schema, "", 0)?;
+    }
+    parser.is_declaring = false;
+    parser.types.truncate(1);
+    parser.used.clear();
+    let (mut files, mut imported) = (Vec::<(usize, Range<usize>)>::new(), BTreeSet::new());
+    for schema in &schemas {
+        let start = parser.types.len();
+        let root = parser.add(schema, "", 0)?;
+        let defined = start..parser.types.len();
+        imported.extend(parser.used.drain(..).filter(|it| !defined.contains(it)));
+        files.push((root, defined));
+    }
+    files.retain(|(_, defined)| imported.range(defined.clone()).next().is_none());
+    match files[..] {
+        [(root, _)] => Ok(finish(parser.types, root)),
+        _ => Err("give one file for the records, and only the files whose types it uses".into()),
+    }
+}
+
+fn finish(mut all: Vec<Type>, root: usize) -> Types {
     // A union may be within the record that it names, so the records are known only now.
     let is_record = Vec::from_iter(all.iter().map(|it| matches!(it, Type::Record { .. })));
     for each in &mut all {
@@ -43,10 +77,20 @@ pub fn parse(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
             *has_several_records = branches.iter().filter(|it| is_record[**it]).count() > 1;
         }
     }
-    Ok(Types { all, root })
+    Types { all, root }
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(budget: &'a mut Budget) -> Self {
+        Self {
+            types: vec![Type::Null],
+            by_full_name: HashMap::new(),
+            is_declaring: false,
+            used: Vec::new(),
+            budget,
+        }
+    }
+
     /// Adds the type that `schema` describes, and returns its index.
     fn add(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<usize, String> {
         self.budget.charge(2 * size_of::<Type>())?;
@@ -141,6 +185,8 @@ impl Parser<'_> {
             .by_full_name
             .get(&self.budget.qualify(namespace, simple)?);
         let found = found.or_else(|| self.by_full_name.get(name)).copied();
+        self.used.extend(found);
+        let found = found.or(self.is_declaring.then_some(0));
         found.ok_or_else(|| format!("the type {} is not defined", Quoted(name)))
     }
 }

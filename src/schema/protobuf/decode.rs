@@ -29,7 +29,7 @@ pub fn decode(
 ) -> Result<(), DataError> {
     let mut reader = Reader {
         types,
-        splitter: Splitter::default(),
+        splitter: Splitter::new(out.limits),
         depth: 0,
         out,
     };

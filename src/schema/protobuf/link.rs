@@ -27,7 +27,7 @@ pub fn link(files: Vec<syntax::File>, budget: &mut Budget) -> Result<Types, Stri
     };
     for mut file in files {
         linker.types.roots = linker.declare(&mut file.package, file.has_implicit_presence)?;
-        linker.types.top_level.extend(&linker.types.roots);
+        linker.types.top_level.push(linker.types.roots.clone());
     }
     linker
         .by_full_name

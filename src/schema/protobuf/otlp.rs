@@ -186,6 +186,12 @@ fn types() -> Types {
             "Span" => Form::Span,
             _ => message.form,
         };
+        if message.form == Form::Span {
+            // A span without a status has the code UNSET.
+            let status = message.fields.iter().filter(|it| it.name == "status");
+            message.implicit.extend(status.map(|it| it.number));
+            message.implicit.sort_unstable();
+        }
         for field in &mut message.fields {
             if field.name.ends_with("time") {
                 field.kind = Kind::UnixNanos;

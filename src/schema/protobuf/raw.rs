@@ -17,7 +17,7 @@ struct Reader<'a> {
 }
 
 pub fn decode(bytes: &[u8], out: &mut Output) -> Result<(), DataError> {
-    let splitter = Splitter::default();
+    let splitter = Splitter::new(out.limits);
     let mut reader = Reader { splitter, out };
     let entries = reader.split(bytes)?;
     reader.message(&entries, 1)

@@ -20,8 +20,8 @@ pub struct Types {
     pub enums: Vec<Vec<(i32, String)>>,
     /// The top-level messages of the schema's own file.
     pub roots: Vec<usize>,
-    /// The top-level messages of all files.
-    pub top_level: Vec<usize>,
+    /// The top-level messages of each file. A file's last one has its highest index.
+    pub top_level: Vec<Vec<usize>>,
     pub by_full_name: HashMap<String, usize>,
 }
 
@@ -113,9 +113,23 @@ impl Types {
     /// Reads Confluent's message indexes: a count, and a path through the nested messages. The
     /// empty path stands for the first message.
     pub fn select(&self, indexes: &mut Input<'_>) -> Result<usize, DataError> {
+        self.select_among(&self.roots, indexes)
+    }
+
+    /// Like `select`, in the file that defines `message`.
+    pub fn select_beside(
+        &self,
+        message: usize,
+        indexes: &mut Input<'_>,
+    ) -> Result<usize, DataError> {
+        let file = self.top_level.iter().find(|it| it.last() >= Some(&message));
+        self.select_among(file.unwrap_or(&self.roots), indexes)
+    }
+
+    fn select_among(&self, roots: &[usize], indexes: &mut Input<'_>) -> Result<usize, DataError> {
         let unknown = DataError::Invalid("its message indexes name no message");
-        let mut selected = *self.roots.first().ok_or(unknown)?;
-        let mut candidates = &self.roots;
+        let mut selected = *roots.first().ok_or(unknown)?;
+        let mut candidates = roots;
         for _ in 0..u64::try_from(indexes.zigzag()?).or(Err(unknown))? {
             selected = *indexes.select(candidates)?.ok_or(unknown)?;
             candidates = &self.messages[selected].nested;
@@ -132,7 +146,7 @@ impl Types {
                 .iter()
                 .any(|of| name_of(it).starts_with(of))
         };
-        let declared = Vec::from_iter(self.top_level.iter().copied().filter(is_declared));
+        let declared = Vec::from_iter(self.top_level.iter().flatten().copied().filter(is_declared));
         let candidates: Vec<usize> = match name.map(|it| it.trim_start_matches('.')) {
             Some(name) if self.by_full_name.contains_key(name) => vec![self.by_full_name[name]],
             Some(name) => {

@@ -3,7 +3,7 @@
 use crate::error::DataError::{self, Invalid};
 use crate::error::deeper;
 use crate::input::Input;
-use crate::limits::RECORD_FIELDS_MAX;
+use crate::limits::RecordLimits;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum WireType {
@@ -26,6 +26,7 @@ pub struct Entry<'a> {
 #[derive(Default)]
 pub struct Splitter {
     pub fields: usize,
+    limits: RecordLimits,
 }
 
 enum Tagged<'a> {
@@ -34,6 +35,10 @@ enum Tagged<'a> {
 }
 
 impl Splitter {
+    pub fn new(limits: RecordLimits) -> Self {
+        Self { fields: 0, limits }
+    }
+
     /// Appends the fields of `message` to `entries`.
     pub fn split<'a>(
         &mut self,
@@ -52,7 +57,7 @@ impl Splitter {
 
     fn read<'a>(&mut self, input: &mut Input<'a>, depth: usize) -> Result<Tagged<'a>, DataError> {
         self.fields += 1;
-        if self.fields > RECORD_FIELDS_MAX {
+        if self.fields > self.limits.fields {
             return Err(DataError::TooManyFields);
         }
         let invalid = Invalid("the tag of a field is invalid");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::DecodeError;
 use crate::frame::{Frame, Part};
-use crate::limits::Budget;
+use crate::limits::{Budget, RecordLimits};
 use crate::schema::{Decoded, Schema};
 use cache::Cache;
 use lookup::{Key, Lookup};
@@ -39,6 +39,9 @@ pub struct Decoder {
     /// The topic's subjects, indexed by `Part`.
     subjects: [Arc<str>; 2],
     integer_misses: [usize; 2],
+    /// Whether a key has named a schema that the registry has, other than by chance.
+    has_framed_key: bool,
+    limits: RecordLimits,
     lookups_left: usize,
     time_left: Duration,
 }
@@ -56,12 +59,14 @@ impl Registry {
 }
 
 impl Decoder {
-    /// Creates a decoder that looks up any number of schemas.
+    /// Creates a decoder that looks up any number of schemas, and has the limits of a command.
     pub fn unlimited(registry: Arc<Registry>, topic: &str) -> Self {
         Self {
             registry,
             subjects: [Part::Key, Part::Value].map(|it| format!("{topic}-{}", it.name()).into()),
             integer_misses: [0; 2],
+            has_framed_key: false,
+            limits: RecordLimits::COMMAND,
             lookups_left: usize::MAX,
             time_left: Duration::MAX,
         }
@@ -72,39 +77,60 @@ impl Decoder {
         Self {
             lookups_left: REQUEST_LOOKUPS_MAX,
             time_left: REQUEST_LOOKUP_TIME,
+            limits: RecordLimits::default(),
             ..Self::unlimited(registry, topic)
         }
     }
 
     /// Decodes a key or value with the writer's schema. A lookup blocks for up to 5 seconds.
     pub fn decode(&mut self, frame: Frame<'_>) -> Result<Decoded, DecodeError> {
-        let Frame {
-            id,
-            part,
-            indexes,
-            data,
-        } = frame;
+        let (id, part) = (Some(frame.id), frame.part);
         let subject = self.subjects[part as usize].clone();
-        let key = Key {
-            id: Some(id),
-            subject,
-        };
-        let schema = match frame.may_be_integer() {
-            true => self.schema_of_integer(key, part)?,
-            false => self.schema(key, TIMEOUT)?,
-        };
-        let decode = |data: &[u8]| schema.decode(indexes, data);
-        let decoded = decode(data).or_else(|error| match part {
-            Part::Key => window::decode(data, decode).ok_or(error),
+        let key = Key { id, subject };
+        if !frame.may_be_integer() {
+            let schema = self.schema(key, TIMEOUT)?;
+            self.has_framed_key |= part == Part::Key;
+            return self.apply(&schema, frame);
+        }
+        let schema = self.schema_of_integer(key, part)?;
+        let mut decoded = self.apply(&schema, frame)?;
+        self.check_not_integer(part, &mut decoded)?;
+        self.has_framed_key |= part == Part::Key && !decoded.is_guess;
+        Ok(decoded)
+    }
+
+    /// Like `decode`, in the context of a subject that the user has chosen.
+    pub(crate) fn decode_in(
+        &mut self,
+        subject: Arc<str>,
+        frame: Frame<'_>,
+    ) -> Result<Decoded, DecodeError> {
+        let id = Some(frame.id);
+        let schema = self.schema(Key { id, subject }, TIMEOUT)?;
+        self.apply(&schema, frame)
+    }
+
+    fn apply(&self, schema: &Schema, frame: Frame<'_>) -> Result<Decoded, DecodeError> {
+        let decode = |data: &[u8]| schema.decode(frame.indexes, data, self.limits);
+        let decoded = decode(frame.data).or_else(|error| match frame.part {
+            Part::Key => window::decode(frame.data, decode).ok_or(error),
             Part::Value => Err(error),
         });
-        let mut decoded = decoded.map_err(|why| {
-            DecodeError::Invalid(format!("the data does not match schema {id}: {why}"))
-        })?;
-        if frame.may_be_integer() {
-            self.check_not_integer(part, &mut decoded)?;
+        decoded.map_err(|it| it.explain(format_args!("schema {}", frame.id), self.limits))
+    }
+
+    /// Returns whether the topic has a subject for keys, or another key had a schema. If not, a
+    /// key with an unknown id is a hash or an integer that happens to begin with a zero.
+    pub fn keys_have_schemas(&mut self) -> Result<bool, DecodeError> {
+        if self.has_framed_key {
+            return Ok(true);
         }
-        Ok(decoded)
+        let subject = self.subjects[Part::Key as usize].clone();
+        match self.latest(&subject) {
+            Ok(_) => Ok(true),
+            Err(DecodeError::Invalid(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns what a producer of plain text should know, if the topic has a schema for `part` or

@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 use thalweg_base::random::{Random, fuzz_runs};
 
 use super::delimited;
-use crate::{Choice, Frame, SCHEMA_BYTES_MAX, guess_otlp};
+use crate::{Choice, Frame, Part, RecordLimits, SCHEMA_BYTES_MAX, guess_otlp};
 
 const ORDER: &str = "syntax = 'proto3'; package shop; import 'item.proto';
     message Order { int32 id = 1; repeated Item items = 2; }";
@@ -20,9 +20,10 @@ fn choice(format: &str, files: &[&str], message: &str) -> Choice {
 
 /// Returns the JSON text, or else the error.
 fn shown(choice: &Choice, data: &[u8]) -> String {
-    let chosen = choice.prepare(None).map_err(|it| it.to_string());
-    let decoded = chosen.and_then(|it| it.expect("it is chosen").decode(data));
-    decoded.map_or_else(|why| why, |it| it.expect("it is not text").text)
+    let frame = Frame::find::<&[u8]>(Part::Value, data, &[]);
+    let chosen = choice.prepare(None);
+    let decoded = chosen.and_then(|it| it.expect("it is chosen").decode(data, frame, None));
+    decoded.map_or_else(|why| why.to_string(), |it| it.expect("it is not text").text)
 }
 
 /// Returns one gauge of the host web-07.
@@ -114,7 +115,7 @@ fn a_schema_file_decodes_data_with_or_without_a_framing() {
 
     for framing in [
         &b""[..],
-        b"\0\0\0\0\x01\x02\x02",
+        b"\0\0\0\0\x01\0",
         &[&apicurio[..], b"\x01x"].concat(),
     ] {
         assert_eq!(
@@ -143,7 +144,20 @@ fn a_choice_that_cannot_work_is_refused_with_the_reason() {
             "either a format or a schema file",
         ),
         (choice("", &[], "M"), "needs a .proto file"),
-        (choice("", &[ORDER], ""), "the type 'Item' is not defined"),
+        (
+            choice("", &[ORDER], ""),
+            "'Item' is not defined; it imports 'item.proto': choose all",
+        ),
+        (choice("", &["m\0e\0"], ""), "UTF-16"),
+        (
+            choice("", &[r#"{"type":"object","properties":{}}"#], ""),
+            "a JSON Schema",
+        ),
+        (choice("", &["/** A. */ protocol P {}"], ""), "Avro IDL"),
+        (
+            choice("", &["\"int\"", "\"long\""], ""),
+            "one file for the records",
+        ),
         (
             choice("", &["message A {} message B {}"], ""),
             "of the records: 'A', 'B'",
@@ -172,7 +186,9 @@ fn corrupt_otlp_gives_json_or_an_error_in_every_format() {
         let mut data = gauge();
         random.corrupt(&mut data);
 
-        let decoded = chosen.iter().filter_map(|it| it.decode(&data).ok()?);
+        let decoded = chosen
+            .iter()
+            .filter_map(|it| it.decode(&data, None, None).ok()?);
 
         for it in decoded.chain(guess_otlp(&data)) {
             assert!(
@@ -181,4 +197,62 @@ fn corrupt_otlp_gives_json_or_an_error_in_every_format() {
             );
         }
     }
+}
+
+#[test]
+fn a_message_index_outranks_the_chosen_message() {
+    let events = "message Paid { int32 paid = 1; } message Refund { int32 back = 1; }";
+    let paid = choice("", &[events, ITEM], "Paid");
+
+    assert_eq!(shown(&paid, b"\x08\x07"), r#"{"paid":7}"#);
+    assert_eq!(
+        shown(&paid, b"\0\0\0\0\x01\x02\x02\x08\x07"),
+        r#"{"back":7}"#
+    );
+    assert!(shown(&paid, b"\0\0\0\0\x01\x02\x04\x08\x07").ends_with("name no message"));
+}
+
+#[test]
+fn avro_files_may_have_comments_and_come_in_any_order() {
+    let mut files = [
+        r#"/* A. */ {"type":"record","name":"s.A","fields":[{"name":"b//","type":"B"}]}"#,
+        r#"{"type":"record","name":"s.B","fields":[{"name":"c","type":"s.C"}]} // B"#,
+        r#"{"type":"enum","name":"s.C","symbols":["X","Y"]}"#,
+    ];
+    for round in 0..6 {
+        files.swap(round % 2, round % 2 + 1);
+        assert_eq!(
+            shown(&choice("", &files, ""), b"\x02"),
+            r#"{"b//":{"c":"Y"}}"#
+        );
+    }
+}
+
+#[test]
+fn otlp_beyond_the_brokers_limits_is_cut_there_and_whole_in_a_command() {
+    let data = gauge().repeat(25_000);
+    let chosen = choice("otlp_metrics", &[], "")
+        .prepare(None)
+        .unwrap()
+        .unwrap();
+
+    let guess = guess_otlp(&data).expect("it is OTLP");
+    let whole = chosen
+        .with_limits(RecordLimits::COMMAND)
+        .decode(&data, None, None);
+
+    assert!(guess.is_cut);
+    assert_eq!(
+        whole.unwrap().unwrap().text.matches("web-07").count(),
+        25_000
+    );
+}
+
+#[test]
+fn a_span_without_a_status_has_the_code_unset() {
+    let data = delimited(1, &delimited(2, &delimited(2, &delimited(5, b"a"))));
+
+    let text = shown(&choice("otlp_traces", &[], ""), &data);
+
+    assert!(text.contains(r#""status":{"code":"UNSET"}"#), "{text}");
 }

@@ -103,6 +103,6 @@ fn protobuf_fields_that_write_nothing_are_counted() {
         Protobuf,
         "message M { bool a = 1; }",
         &data,
-        "it has more than 200000 fields",
+        "it has too many fields",
     );
 }

@@ -22,9 +22,9 @@ impl Columns {
     /// Returns the JSON text of each column. Of an OTLP record, they show the fields of `item`.
     pub fn cells(&self, decoded: &Decoded<'_>, item: Option<&Item<'_>>) -> Vec<Option<String>> {
         let cell_of = |path: &[String]| {
-            let mut of_item = item.into_iter().flat_map(Item::documents);
+            let of_item = item.and_then(|it| it.find(path, cell));
             let of_record = || decoded.documents().find_map(|it| cell(&it, path));
-            of_item.find_map(|it| cell(it, path)).or_else(of_record)
+            of_item.or_else(of_record)
         };
         self.0.iter().map(|(_, path)| cell_of(path)).collect()
     }
@@ -42,6 +42,7 @@ fn cell(json: &[u8], path: &[String]) -> Option<String> {
     Search {
         paths: &[path],
         test: &test,
+        negated: 0,
     }
     .run(json, 1);
     let mut values = values.into_inner();

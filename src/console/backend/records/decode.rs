@@ -99,8 +99,12 @@ impl Decoder {
     /// Chooses the format of `bytes`, which are the key or the value of `record`.
     fn decode_part(&self, record: &Record, part: Part, bytes: &[u8]) -> Decoding {
         if let Some(chosen) = &self.chosen[part as usize] {
-            let decoded = chosen.decode(bytes).map(|it| it.map(Decoding::from));
-            return decoded.map_or_else(Decoding::failed, Option::unwrap_or_default);
+            let frame = Frame::find(part, bytes, &record.headers);
+            let mut schemas = self.schemas.as_ref().map(RefCell::borrow_mut);
+            return match chosen.decode(bytes, frame, schemas.as_deref_mut()) {
+                Ok(decoded) => decoded.map(Decoding::from).unwrap_or_default(),
+                Err(error) => Decoding::failed(error.to_string()),
+            };
         }
         if self.is_consumer_offsets {
             let key = record.key.as_deref().unwrap_or_default();

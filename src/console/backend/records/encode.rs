@@ -10,6 +10,7 @@ use super::decode::{Decoded, Decoding, integer, is_binary};
 use super::number::Number;
 use super::page::Entry;
 use super::query::Format;
+use super::text::unescape;
 use crate::api::ApiResponse;
 
 const KEY_BYTES_MAX: usize = 64 << 10;
@@ -24,6 +25,9 @@ const CSV_HEADING: &str =
     "partition,offset,timestamp_ms,key,value,headers,key_encoding,value_encoding";
 /// A spreadsheet evaluates a cell that begins with one of these, or with its full-width form.
 const FORMULA_STARTS: &str = "=+-@\u{ff1d}\u{ff0b}\u{ff0d}\u{ff20}";
+
+/// A spreadsheet rounds a number to this many digits.
+const SPREADSHEET_DIGITS_MAX: usize = 15;
 
 /// A record's bytes, cut to size. They are copies, because a slice would keep the whole Fetch
 /// response in memory.
@@ -287,10 +291,19 @@ fn csv_row(entry: &Entry<Content>) -> String {
 
 /// Writes a number as one, and a string without its quotes and escapes.
 fn json_cell(json: &str) -> String {
+    let digits = json.strip_prefix('-').unwrap_or(json);
+    if digits.len() > SPREADSHEET_DIGITS_MAX && digits.bytes().all(|it| it.is_ascii_digit()) {
+        return format!("\"'{json}\"");
+    }
     if !json.starts_with('+') && Number::parse(json.as_bytes()).is_some() {
         return json.to_owned();
     }
-    let text = serde_json::from_str::<String>(json).ok();
+    // A string that was cut has no closing quote.
+    let cut = || {
+        let content = unescape(json.strip_prefix('"')?.as_bytes());
+        Some(String::from_utf8_lossy(&content).into_owned())
+    };
+    let text = serde_json::from_str::<String>(json).ok().or_else(cut);
     csv_cell(
         text.as_deref()
             .filter(|it| !is_binary(it.as_bytes()))
@@ -327,6 +340,8 @@ mod tests {
             assert_eq!(csv_cell(formula), format!("\"'{formula}\""));
         }
         assert_eq!(json_cell("-1.5"), "-1.5");
+        assert_eq!(json_cell(r#""=a\"b..."#), r#""'=a""b...""#);
+        assert_eq!(json_cell("9007199254740993"), "\"'9007199254740993\"");
         assert_eq!(json_cell(r#""\u003d1""#), "\"'=1\"");
         assert_eq!(json_cell("-1+A1"), "\"'-1+A1\"");
         assert_eq!(csv_cell("a=\",=1"), "\"a=\"\",=1\"");

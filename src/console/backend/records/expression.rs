@@ -2,7 +2,8 @@
 //! of these with `and` between them.
 //!
 //! Syntax of other query languages is refused where it can be told from a name or a value, because
-//! taking it literally would report that nothing matches.
+//! taking it literally would report that nothing matches. Where only the records can tell, as in
+//! `title = war and peace` and `kind = CLIENT and parent_span_id`, there are several readings.
 
 use super::comparison::{Comparison, Operator};
 use super::field::ANY_ELEMENT;
@@ -46,6 +47,26 @@ pub const CONDITIONS_MAX: usize = 8;
 /// Each element of an array is compared with each value of a condition.
 const VALUES_MAX: usize = 16;
 
+/// The places that may or may not end a condition. Each doubles the readings.
+const AMBIGUITIES_MAX: u32 = 3;
+
+/// The conditions of each way to read an expression, beginning with the most literal one.
+pub type Readings = Vec<Vec<Expression>>;
+
+/// Decides the ambiguous places of one reading.
+struct Splits {
+    /// One bit for each place, which is set if a condition ends there.
+    bits: u32,
+    places: u32,
+}
+
+impl Splits {
+    fn ends_here(&mut self) -> bool {
+        self.places += 1;
+        self.bits.unbounded_shr(self.places - 1) & 1 == 1
+    }
+}
+
 /// Splits text after a path or a name.
 type SplitName = fn(&str) -> Result<(Vec<String>, &str), String>;
 
@@ -57,31 +78,49 @@ pub struct Expression {
     pub comparison: Option<Comparison>,
 }
 
-pub fn of_fields(text: &str, case: Case) -> Result<Vec<Expression>, String> {
-    conditions(text, split_path, case)
+pub fn of_fields(text: &str, case: Case) -> Result<Readings, String> {
+    readings(text, split_path, case)
 }
 
-pub fn of_headers(text: &str, case: Case) -> Result<Vec<Expression>, String> {
-    conditions(
-        text,
-        |it| split_name(it, &[]).map(|(name, rest)| (vec![name], rest)),
-        case,
-    )
+pub fn of_headers(text: &str, case: Case) -> Result<Readings, String> {
+    let split: SplitName = |it| split_name(it, &[]).map(|(name, rest)| (vec![name], rest));
+    readings(text, split, case)
 }
 
-fn conditions(mut text: &str, split: SplitName, case: Case) -> Result<Vec<Expression>, String> {
+fn readings(text: &str, split: SplitName, case: Case) -> Result<Readings, String> {
+    let mut all = Vec::new();
+    for bits in 0..1 << AMBIGUITIES_MAX {
+        let mut splits = Splits { bits, places: 0 };
+        match conditions(text, split, case, &mut splits) {
+            Err(why) if bits == 0 => return Err(why),
+            _ if splits.places > AMBIGUITIES_MAX => return Err(ONLY_AND.to_owned()),
+            Ok(reading) if bits >> splits.places == 0 => all.push(reading),
+            _ => {}
+        }
+    }
+    Ok(all)
+}
+
+fn conditions(
+    mut text: &str,
+    split: SplitName,
+    case: Case,
+    splits: &mut Splits,
+) -> Result<Vec<Expression>, String> {
     let mut all = Vec::new();
     loop {
         if all.len() == CONDITIONS_MAX {
             return Err(format!("there can be at most {CONDITIONS_MAX} conditions"));
         }
         // The first name may contain the word, as in `terms and conditions = true`.
-        let name_alone = split_at_word(text, &AND).next().filter(|_| !all.is_empty());
+        let name_alone = split_at_word(text, &AND).next();
         let (path, comparison, next) = match name_alone.map(|it| (split(trim(it.0)), it.1)) {
-            Some((Ok((path, "")), next)) => (path, None, Some(next)),
+            Some((Ok((path, "")), next)) if !all.is_empty() || splits.ends_here() => {
+                (path, None, Some(next))
+            }
             _ => {
                 let (path, rest) = split(trim(text))?;
-                let (comparison, next) = comparison(rest, case)?;
+                let (comparison, next) = comparison(rest, case, splits)?;
                 (path, comparison, next)
             }
         };
@@ -204,7 +243,11 @@ fn split_quoted(text: &str) -> Result<Option<(String, &str)>, String> {
 }
 
 /// Parses what follows a name. Returns the text of the next condition too, if there is one.
-fn comparison(text: &str, case: Case) -> Result<(Option<Comparison>, Option<&str>), String> {
+fn comparison<'a>(
+    text: &'a str,
+    case: Case,
+    splits: &mut Splits,
+) -> Result<(Option<Comparison>, Option<&'a str>), String> {
     if let Some(next) = after_spaces(text, &AND) {
         return Ok((None, Some(next)));
     }
@@ -220,7 +263,12 @@ fn comparison(text: &str, case: Case) -> Result<(Option<Comparison>, Option<&str
     let (is_equality, mut operands) = (operator.is_equality(), Vec::new());
     let next = loop {
         let Some((content, after)) = split_quoted(trim(rest))? else {
-            let (value, next) = split_unquoted(rest, is_equality && operands.is_empty());
+            let places = splits.places;
+            let (value, next) = split_unquoted(rest, is_equality && operands.is_empty(), splits);
+            // Nearly all records differ from the longer text, so that reading would always match.
+            if operator == Operator::NotEqual && splits.places > places {
+                return Err("it is unclear where the value of != ends; put it in quotes".to_owned());
+            }
             operands.extend(unquoted(value, is_equality, case)?);
             break next;
         };
@@ -262,14 +310,32 @@ fn first_value(text: &str) -> &str {
     }
 }
 
-/// Splits a value from the next condition. Text like `war and peace` stays one value.
-fn split_unquoted(text: &str, may_be_text: bool) -> (&str, Option<&str>) {
+/// Splits a value from the next condition. Text like `war and peace` may also be one value.
+fn split_unquoted<'a>(
+    text: &'a str,
+    may_be_text: bool,
+    splits: &mut Splits,
+) -> (&'a str, Option<&'a str>) {
     let begins_condition = |(before, after): &(&str, &str)| {
         let name = split_at_word(after, &AND).next().map_or(*after, |it| it.0);
-        !may_be_text || Number::parse(trim(before).as_bytes()).is_some() || has_operator(name)
+        let is_number = Number::parse(trim(before).as_bytes()).is_some();
+        !may_be_text || is_number || has_operator(name) || splits.ends_here()
     };
     let split = split_at_word(text, &AND).find(begins_condition);
-    split.map_or((text, None), |(value, next)| (value, Some(next)))
+    let (value, next) = split.map_or((text, None), |(value, next)| (value, Some(next)));
+    match condition_within(value).filter(|_| splits.ends_here()) {
+        Some(at) => (&text[..at], Some(&text[at..])),
+        None => (value, next),
+    }
+}
+
+/// Finds a second condition without its `and`, as in `web-07 value > 0.8`.
+fn condition_within(value: &str) -> Option<usize> {
+    let mut operators = value.char_indices().filter(|it| ends_name(&value[it.0..]));
+    operators.find_map(|(at, _)| {
+        let (before, _) = value[..at].trim_end().rsplit_once(char::is_whitespace)?;
+        (!trim(before).is_empty()).then_some(before.len())
+    })
 }
 
 /// Returns the operands of a value without quotes. `this or that` may also be one text.

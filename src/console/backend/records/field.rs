@@ -21,10 +21,13 @@ type Progress = [usize; PathSet::BITS as usize];
 ///
 /// A path through an array means any element, and all paths through one array must be satisfied by
 /// the same element. A key with dots stands for several parts of a path.
+#[derive(Clone, Copy)]
 pub struct Search<'a> {
     pub paths: &'a [&'a [String]],
     /// Returns whether a value satisfies the condition of the path with this index.
     pub test: &'a dyn Fn(usize, &[u8]) -> bool,
+    /// The paths with `!=`. Alone in an array, such a path must be satisfied by all elements.
+    pub negated: PathSet,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,7 +37,7 @@ pub struct Found {
 }
 
 impl Found {
-    fn add(&mut self, more: Self) {
+    pub fn add(&mut self, more: Self) {
         self.existing |= more.existing;
         self.satisfied |= more.satisfied;
     }
@@ -105,7 +108,8 @@ impl Search<'_> {
     }
 
     fn visit_array(&self, json: &[u8], wanted: PathSet, progress: Progress, depth: usize) -> Found {
-        let (mut found, mut of_any, mut inner) = (Found::default(), 0, progress);
+        let (mut found, mut inner) = (Found::default(), progress);
+        let mut of_any: PathSet = 0;
         let mut by_position = BTreeMap::<usize, PathSet>::new();
         for index in self.indexes(wanted) {
             let part = &self.paths[index][progress[index]];
@@ -120,6 +124,15 @@ impl Search<'_> {
             if let Some(element) = elements(json).nth(position) {
                 found.add(self.visit(element, paths, inner, depth));
             }
+        }
+        if of_any.is_power_of_two() && of_any & self.negated != 0 {
+            let results = elements(json).map(|it| self.visit(it, of_any, inner, depth));
+            let mut results = results.filter(|it| it.existing != 0).peekable();
+            if results.peek().is_some() {
+                found.existing |= of_any;
+                found.satisfied |= results.find(|it| it.satisfied == 0).map_or(of_any, |_| 0);
+            }
+            return found;
         }
         for element in elements(json).take_while(|_| of_any != 0) {
             let here = self.visit(element, of_any, inner, depth);
@@ -255,7 +268,12 @@ mod tests {
         let first = std::cell::OnceCell::new();
         let test = |_, value: &[u8]| first.set(excerpt(value)).is_ok();
         let paths = &[&split_path(path).unwrap().0[..]];
-        Search { paths, test: &test }.run(json.as_bytes(), 1);
+        Search {
+            paths,
+            test: &test,
+            negated: 0,
+        }
+        .run(json.as_bytes(), 1);
         first.into_inner()
     }
 

@@ -1,5 +1,7 @@
 //! Selects the records of a search. Every criterion takes time linear in the size of a record.
 
+use std::sync::LazyLock;
+
 use memchr::memmem::Finder;
 use regex_automata::Input;
 use regex_automata::dfa::{Automaton, StartKind, dense};
@@ -8,12 +10,13 @@ use regex_automata::util::syntax;
 use serde_json::Value;
 
 use super::comparison::Comparison;
-use super::condition::{Condition, Fields};
+use super::condition::{Condition, Fields, Reading};
 use super::decode::{Decoded, Decoding, big_endian, is_binary};
-use super::expression;
+use super::expression::{self, Expression};
 use super::otlp::Item;
 use super::text::{Case, unescape};
 use crate::api::{ApiError, ApiRequest};
+use thalweg_schema::RecordLimits;
 
 const CRITERION_BYTES_MAX: usize = 1_024;
 /// The memory limit of each stage that compiles a regular expression. It bounds the time too.
@@ -36,15 +39,15 @@ pub struct Filter {
     /// A DFA, because an NFA takes time for each of its states at each byte, and the budget is
     /// checked only between records.
     regex: Option<dense::DFA<Vec<u32>>>,
-    headers: Vec<Condition>,
-    fields: Fields,
+    headers: Vec<Reading<Vec<Condition>>>,
+    fields: Vec<Reading<Fields>>,
     key: Option<Comparison>,
     case: Case,
 }
 
 /// A record that a filter has selected.
 pub struct Selected<'a> {
-    /// The first data point, log record or span that matches, if the value is OTLP.
+    /// The data point, log record or span that matches, if the value is OTLP.
     pub item: Option<Item<'a>>,
 }
 
@@ -88,15 +91,23 @@ impl Criteria {
         let finder = |text: &str| Finder::new(&case.fold(text.as_bytes())).into_owned();
         let regex = |text| compile_regex(text, case);
         let parse = |name, text: &Option<String>, parse: fn(&str, Case) -> Result<_, String>| {
-            let parsed = text.as_deref().map_or(Ok(Vec::new()), |it| parse(it, case));
+            let parsed = text
+                .as_deref()
+                .map_or(Ok(vec![Vec::new()]), |it| parse(it, case));
             parsed.map_err(|why| ApiError::bad_request(format!("parameter {name}: {why}")))
         };
         let headers = parse("header", &self.header, expression::of_headers)?.into_iter();
+        let of_headers = |all: Vec<Expression>| {
+            all.into_iter()
+                .map(|it| Condition::new("header", it))
+                .collect()
+        };
+        let fields = parse("field", &self.field, expression::of_fields)?.into_iter();
         Ok(Filter {
             contains: self.contains.as_deref().map(finder),
             regex: self.regex.as_deref().map(regex).transpose()?,
-            headers: headers.map(|it| Condition::new("header", it)).collect(),
-            fields: Fields::new(parse("field", &self.field, expression::of_fields)?),
+            headers: headers.map(of_headers).map(Reading::new).collect(),
+            fields: fields.map(Fields::new).map(Reading::new).collect(),
             key: self.key.as_deref().map(|it| expression::of_key(it, case)),
             case,
         })
@@ -117,36 +128,50 @@ impl Filter {
             wanted.test_text(record.key.as_deref()).is_match
                 || as_json.any(|it| wanted.test_json(it.as_bytes()).is_match)
         };
-        let contains = |finder: &Finder<'_>| {
-            any_text(decoded, |text| finder.find(&self.case.fold(text)).is_some())
+        let contains = |text: &[u8]| {
+            let is_in = |it: &Finder<'_>| it.find(&self.case.fold(text)).is_some();
+            self.contains.as_ref().is_some_and(is_in)
         };
-        let has_match = |regex: &dense::DFA<Vec<u32>>| {
-            let search = |text: &[u8]| regex.try_search_fwd(&Input::new(text).earliest(true));
-            any_text(decoded, |text| matches!(search(text), Ok(Some(_))))
+        let has_match = |text: &[u8]| {
+            let input = Input::new(text).earliest(true);
+            let found = self.regex.as_ref().map(|it| it.try_search_fwd(&input));
+            matches!(found, Some(Ok(Some(_))))
         };
+        let contains: &dyn Fn(&[u8]) -> bool = &|text| in_any_form(text, contains);
+        let has_match: &dyn Fn(&[u8]) -> bool = &|text| in_any_form(text, has_match);
+        let tests = [
+            self.contains.as_ref().map(|_| contains),
+            self.regex.as_ref().map(|_| has_match),
+        ];
+        let tests = Vec::from_iter(tests.into_iter().flatten());
+        let is_candidate = self.key.as_ref().is_none_or(has_key)
+            && tests
+                .iter()
+                .all(|test| texts(decoded).into_iter().flatten().any(test));
         // All conditions see every record, so that a missing sample means what it says.
-        let headers = self
-            .headers
-            .iter()
-            .filter(|it| it.matches_header(decoded, self.case));
-        let has_headers = headers.count() == self.headers.len();
-        let (has_fields, item) = self.fields.matches(decoded);
-        let is_match = has_headers
-            && has_fields
-            && self.key.as_ref().is_none_or(has_key)
-            && self.contains.as_ref().is_none_or(contains)
-            && self.regex.as_ref().is_none_or(has_match);
-        is_match.then_some(Selected { item })
+        let headers = Reading::any(&self.headers, |all| {
+            let matching = all
+                .iter()
+                .filter(|it| it.matches_header(decoded, self.case));
+            (matching.count() == all.len()).then_some(())
+        });
+        let preference = if is_candidate { &tests[..] } else { &[] };
+        let item = Reading::any(&self.fields, |it| it.matches(decoded, preference))?;
+        (is_candidate && headers.is_some()).then_some(Selected { item })
     }
 
     /// Says why a record may match although it is not selected: it is not decoded, or not whole.
     pub fn why_undecoded<'a>(&self, decoded: &'a Decoded<'_>) -> Option<&'a str> {
         let Decoded { record, key, value } = decoded;
-        let searches_value =
-            self.contains.is_some() || self.regex.is_some() || !self.fields.conditions.is_empty();
+        let searches_value = self.contains.is_some()
+            || self.regex.is_some()
+            || !Reading::likeliest(&self.fields).is_empty();
         // Many topics have hashes as keys, which matter only to a search for a key.
-        reason(value, record.value.as_deref().filter(|_| searches_value))
-            .or_else(|| reason(key, record.key.as_deref().filter(|_| self.key.is_some())))
+        reason(value, record.value.as_deref().filter(|_| searches_value)).or_else(|| {
+            self.key
+                .as_ref()
+                .and_then(|_| reason(key, record.key.as_deref()))
+        })
     }
 
     /// Says how the expressions were understood, and whether any record had their names.
@@ -160,15 +185,18 @@ impl Filter {
     }
 
     fn all_conditions(&self) -> impl Iterator<Item = &Condition> {
-        self.fields.conditions.iter().chain(&self.headers)
+        Reading::likeliest(&self.fields)
+            .iter()
+            .chain(Reading::likeliest(&self.headers))
     }
 }
 
 /// Says why a key or value is not decoded. `searched` has its bytes, if the search looks at them.
 fn reason<'a>(decoding: &'a Decoding, searched: Option<&[u8]>) -> Option<&'a str> {
+    static CUT: LazyLock<String> = LazyLock::new(|| RecordLimits::default().exceeded());
     match (&decoding.error, &decoding.json) {
         (Some(why), _) => Some(why),
-        _ if decoding.is_cut => Some("its JSON is longer than 2 MiB, and the rest is not searched"),
+        _ if decoding.is_cut => Some(CUT.as_str()),
         (None, None) if searched.is_some_and(is_binary) => Some("it is binary; choose its format"),
         _ => None,
     }
@@ -185,16 +213,12 @@ fn texts<'a>(decoded: &'a Decoded<'_>) -> [Option<&'a [u8]>; 5] {
     ]
 }
 
-/// Tests each text as it is, and without JSON's escapes, in which Python writes all but ASCII.
-fn any_text(decoded: &Decoded<'_>, test: impl Fn(&[u8]) -> bool) -> bool {
-    let test_unescaped = |text| {
+/// Tests text as it is, and without JSON's escapes, in which Python writes all but ASCII.
+fn in_any_form(text: &[u8], test: impl Fn(&[u8]) -> bool) -> bool {
+    test(text) || {
         let plain = unescape(text);
         plain.len() < text.len() && test(&plain)
-    };
-    texts(decoded)
-        .into_iter()
-        .flatten()
-        .any(|text| test(text) || test_unescaped(text))
+    }
 }
 
 /// Compiles a pattern. An ASCII pattern gets ASCII classes, which need a hundredth of the states.

@@ -11,6 +11,7 @@ use super::*;
 use thalweg_base::random::{Random, fuzz_runs};
 use thalweg_wire::batch::Record;
 
+mod items;
 mod typed;
 
 const ORDER: &str = r#"{"id": 9007199254740993, "total": 80.50, "zip": "007", "paid": true,
@@ -132,6 +133,14 @@ fn an_expression_that_would_be_misread_is_refused_with_the_reason() {
         (&["=1", " ", "$..a"], "name is missing"),
         (&[&("a=1 and ".repeat(8) + "b")], "at most 8"),
         (&[&("a=1".to_owned() + &" or 2".repeat(16))], "at most 16"),
+        (
+            &[
+                "a = v and w and x and y and z",
+                "a != v and w",
+                "a != v w > 1",
+            ],
+            "put it in quotes",
+        ),
         (&["a=\"x"], "closing quote"),
     ] {
         for text in texts {
@@ -150,6 +159,10 @@ fn a_search_says_how_it_was_read_and_whether_a_record_had_the_path() {
         json!([condition["meaning"], condition["sample"]])
     };
 
+    assert_eq!(
+        report("zip = x and paid"),
+        json!(["is the text \"x\"", "\"007\""])
+    );
     assert_eq!(report("totl>8"), json!(["is greater than 8", null]));
     assert_eq!(report("total=9*"), json!(["is text like \"9*\"", "80.50"]));
 }

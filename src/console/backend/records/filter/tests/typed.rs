@@ -23,11 +23,13 @@ fn a_search_finds_what_a_user_means() {
         | metrics.name = cpu && metrics.name = disk | service.name = shop | host = web* \
         | host = *b-*7 | state = paid or open | state = 'paid' or \"open\" and up and nil = null \
         | terms and conditions = 1 | born < 2026-02-01 | event.@type = Paid \
-        | event.@type = shop.Paid";
+        | event.@type = shop.Paid | host = web-07 and up | up and host = web-07 \
+        | host = web-07 ms > 1 | metrics.name != mem | metrics.name != cpu and metrics.value > 0.8";
     let missed = "day < 2026-11-22 | at <= 2026-11-22T12:00:00Z | at > 2026-11-22T12:00:00-01:00 \
         | at = 2026-11-21 | took < 3s | tags != prod | metrics.name = cpu and metrics.value > 0.8 \
         | host = \"web*\" | host = web*8 | host = web-0*-07 | state != paid or open | nil > 1 \
-        | took > 2s and absent | event.@type = aid";
+        | took > 2s and absent | event.@type = aid | metrics.name != cpu \
+        | host = web-07 and absent";
 
     for (texts, expected) in [(found, true), (missed, false)] {
         for text in texts.split('|') {
@@ -68,7 +70,7 @@ fn a_comparison_of_unlike_kinds_is_refused_with_the_reason() {
     }
 }
 
-fn record(key: &[u8], value: &[u8]) -> Record {
+pub fn record(key: &[u8], value: &[u8]) -> Record {
     Record {
         offset: 0,
         timestamp: 0,
@@ -80,10 +82,10 @@ fn record(key: &[u8], value: &[u8]) -> Record {
 
 #[test]
 fn a_json_key_and_a_header_of_eight_bytes_are_searched() {
-    let record = record(br#"{"id":7}"#, br#"[{"n":1}]"#);
+    let record = record(br#"{"id":7}"#, br#"[{"n":1,"id":8}]"#);
     let decoded = Decoder::new("t").decode(&record);
 
-    for text in ["id = 7", "n = 1 and id = 7"] {
+    for text in ["id = 7", "id = 8", "n = 1 and id = 7"] {
         assert!(
             filter("field", text, false)
                 .unwrap()
@@ -100,6 +102,18 @@ fn a_json_key_and_a_header_of_eight_bytes_are_searched() {
 
 /// A field of each kind. A point has a small number in each, which `spell` turns into that kind.
 const FIELDS: [&str; 4] = ["value", "time", "duration", "attributes.http.route"];
+
+const HOST_PREFIXES: &[&str] = &[
+    "",
+    "resource.",
+    "resource.attributes.",
+    "resource_metrics.resource.",
+];
+const POINT_PREFIXES: &[&str] = &[
+    "data_points.",
+    "metrics[0].data_points[*].",
+    "resource_metrics.scope_metrics.metrics.data_points.",
+];
 
 /// Returns one of the ways to write the value with this rank, and whether JSON quotes it.
 fn spell(field: usize, rank: i64, random: &mut Random) -> (String, bool) {
@@ -156,6 +170,15 @@ fn metrics(random: &mut Random) -> (String, Vec<(u64, [i64; 4])>) {
     )
 }
 
+/// Adds a name that only has to exist, except after `!=`, where that is refused.
+fn add_name_alone(texts: &mut Vec<String>, random: &mut Random) {
+    let at = random.below(4) as usize;
+    let is_negated = |it: &String| SIGNS[1].0.iter().any(|sign| it.contains(sign));
+    if !texts[..at].last().is_some_and(is_negated) {
+        texts.insert(at, "attributes".to_owned());
+    }
+}
+
 #[test]
 fn conditions_on_times_durations_arrays_and_dotted_keys_agree_with_a_model() {
     let random = &mut Random::for_fuzz("typed searches");
@@ -164,7 +187,7 @@ fn conditions_on_times_durations_arrays_and_dotted_keys_agree_with_a_model() {
         let ((json, points), is_otlp, host) = (metrics(random), random.one_in(2), random.below(3));
         // Without OTLP's short paths, the same question needs the whole ones.
         let (of_host, of_point) = match is_otlp {
-            true => (pick(random, &["", "resource."]), ""),
+            true => (pick(random, HOST_PREFIXES), pick(random, POINT_PREFIXES)),
             false => (
                 "resource_metrics[*].resource.",
                 "resource_metrics.scope_metrics[0].metrics[].data_points.",
@@ -178,11 +201,19 @@ fn conditions_on_times_durations_arrays_and_dotted_keys_agree_with_a_model() {
         for field in [random.below(2) as usize, 2 + random.below(2) as usize] {
             let (signs, accepted) = pick(random, if field == 3 { &SIGNS[..2] } else { SIGNS });
             let rank = random.below(5) as i64;
+            let of_point = if is_otlp && random.one_in(2) {
+                ""
+            } else {
+                of_point
+            };
             let (sign, operand) = (pick(random, signs), spell(field, rank, random).0);
             texts.push(format!("{of_point}{} {sign} {operand}", FIELDS[field]));
             matching.retain(|it| accepted.contains(&(it.1[field].cmp(&rank) as i8)));
         }
         texts.rotate_left(random.below(3) as usize);
+        if is_otlp && random.one_in(2) {
+            add_name_alone(&mut texts, random);
+        }
         let text = texts.join(pick(random, &[" and ", " AND ", " && "]));
         let value = Decoding {
             json: Some(json.clone()),
@@ -207,4 +238,19 @@ fn conditions_on_times_durations_arrays_and_dotted_keys_agree_with_a_model() {
         }
     }
     assert!(outcomes.iter().all(|it| *it > 100), "{outcomes:?}");
+}
+
+#[test]
+fn a_key_that_is_not_decoded_counts_only_in_a_search_for_a_key() {
+    let record = record(b"\0 a hash of 16 B", b"text");
+    let decoded = Decoder::new("t").decode(&record);
+
+    for (parameter, expected) in [("key", true), ("contains", false), ("field", false)] {
+        let filter = filter(parameter, "a", false).unwrap();
+        assert_eq!(
+            filter.why_undecoded(&decoded).is_some(),
+            expected,
+            "{parameter}"
+        );
+    }
 }
