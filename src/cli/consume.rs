@@ -46,6 +46,7 @@ pub(crate) fn run_with(
         decoding,
         out: BufWriter::new(std::io::stdout().lock()),
         is_explained: false,
+        has_stopped_at_record: false,
     };
     match &options.group {
         Some(group) => printer.run_in_group(group, connector)?,
@@ -85,6 +86,8 @@ struct Printer<'a> {
     out: BufWriter<StdoutLock<'static>>,
     /// Whether the hint on why the consumer is waiting has been shown.
     is_explained: bool,
+    /// Whether the last poll failed at a record, and has flushed all records before it.
+    has_stopped_at_record: bool,
 }
 
 impl Printer<'_> {
@@ -140,7 +143,17 @@ impl Printer<'_> {
             if partitions.is_empty() {
                 std::thread::sleep(self.consumer.config.fetch_wait);
             }
-            self.poll()?;
+            let polled = self.poll();
+            // Without this commit, each further run would print the same records again.
+            if self.has_stopped_at_record
+                && let Err(failure) = self.consumer.commit(member)
+            {
+                eprintln!(
+                    "thalweg: the printed records are not committed: {}",
+                    failure.message
+                );
+            }
+            polled?;
             if self.consumer.commit(member)? == MemberStatus::Rebalance {
                 return Ok(MemberStatus::Rebalance);
             }
@@ -155,10 +168,13 @@ impl Printer<'_> {
             Output::Json => Format::Json,
             Output::Text => self.options.format,
         };
+        let mut has_failed = false;
         let round = self.consumer.fetch(&mut |partition, record| {
             write_record(format, partition, record, &mut self.decoding, &mut self.out)
+                .inspect_err(|_| has_failed = true)
         });
         self.out.flush().map_err(stdout_failure)?;
+        self.has_stopped_at_record = has_failed;
         let round = round?;
         let is_waiting = self.consumer.is_idle && !self.consumer.is_done();
         if is_waiting && !self.is_explained && round.trouble.is_none() {

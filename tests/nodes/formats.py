@@ -29,6 +29,9 @@ SAMPLE: dict[str, Any] = {"type": "record", "name": "ops.Sample", "fields": [
     {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
     {"name": "day", "type": {"type": "int", "logicalType": "date"}},
 ]}
+RANGES = [{"type": "record", "name": "Range",
+           "fields": [{"name": it, "type": "int"} for it in names]}
+          for names in (["min", "max"], ["max", "min"])]
 
 
 class Registry(ThreadingHTTPServer):
@@ -54,6 +57,10 @@ class Registry(ThreadingHTTPServer):
             return 200, {"schema": json.dumps(SAMPLE if is_ours else "string")}
         if url.path == "/schemas/ids/3":
             return 200, {"schema": '"int"'}
+        if url.path == "/schemas/ids/4":
+            return 200, {"schema": json.dumps(RANGES[0])}
+        if url.path in ("/subjects/ranges/versions/latest", "/subjects/keyed-key/versions/latest"):
+            return 200, {"schema": json.dumps(RANGES[1])}
         return 404, {"error_code": 40403}
 
 
@@ -189,6 +196,52 @@ def check_no_commit_without_decoding(node: Node, registry: Registry) -> None:
     assert node.committed("g") == ["2"]
 
 
+def check_a_subject_follows_the_id(node: Node, registry: Registry) -> None:
+    node.fill("ranges", [{"value": b"\0\0\0\0\4\2\x12"}, {"value": b"\x12\2"}])
+
+    lines = node.lines("ranges", "--value-format=subject:ranges", "--schema-registry", registry.url)
+    page = node.read("ranges", value_format="subject:ranges")
+
+    assert [it["value_decoded"] for it in lines] == [{"min": 1, "max": 9}] * 2, lines
+    assert [json.loads(it["value"]["decoded"])["max"] for it in page["records"]] == [9, 9], page
+
+
+def check_keys_with_unknown_ids(node: Node, registry: Registry) -> None:
+    digest, short, good = b"\0 a hash of 16 B", b"\0\0\0\0\x63\4ab", b"\0\0\0\0\4\2\x12"
+    for topic, keys, printed in [("hashed", [b"a", digest, short], 3), ("keyed", [b"a", short], 1),
+                                 ("mixed", [good, b"a", digest], 2)]:
+        node.fill(topic, [{"key": it, "value": "text"} for it in keys])
+
+        done = node.consume(topic, "--group", topic, "--schema-registry", registry.url)
+
+        assert done.returncode == (0 if printed == len(keys) else UNAVAILABLE), done
+        assert len(done.stdout.splitlines()) == printed, done
+        assert node.committed(topic) == [str(printed)]
+    assert node.read("hashed", contains="absent")["undecoded_records"] == 0
+
+
+def delimited(number: int, content: bytes) -> bytes:
+    head, length = bytearray([number << 3 | 2]), len(content)
+    while length > 0x7F:
+        head.append(length & 0x7F | 0x80)
+        length >>= 7
+    return bytes([*head, length]) + content
+
+
+def check_the_collectors_default_batch(node: Node) -> None:
+    attributes = b"".join(delimited(7, delimited(1, b"k%d" % it) + delimited(2, delimited(1, b"v")))
+                          for it in range(8))
+    points = delimited(1, attributes + b"\x21" + struct.pack("<d", 0.5)) * 8_192
+    metric = delimited(1, b"cpu") + delimited(5, points)
+    node.fill("batch", [{"value": delimited(1, delimited(2, delimited(2, metric)))}])
+
+    (line,) = node.lines("batch", "--group", "batch", "--value-format", "otlp_metrics")
+    reason = node.read("batch", field="value > 1")["first_undecoded"]["reason"]
+
+    assert json.dumps(line["value_decoded"]).count('"k7"') == 8_192
+    assert "exceeds a limit" in reason and "thalweg consume" in reason, reason
+
+
 def check_settings(node: Node, registry: Registry, folder: Path) -> None:
     file, registry.token = folder / "client.properties", "secret"
     url = f"schema.registry.url=http://127.0.0.1:{free_port()}, {registry.url}\n"
@@ -201,6 +254,9 @@ def check_settings(node: Node, registry: Registry, folder: Path) -> None:
     for flags in ["-s", "avro", "-r", "URL"], ["--property", "schema.registry.url=URL"]:
         assert "--schema-registry URL" in node.consume("words", *flags).stderr
     registry.token = None
+    file.write_text("schema.registry.url=mock://x\n")
+    done = node.attempt("produce", "words", "--command-config", file, stdin="a")
+    assert done.returncode == 0 and "schema is not checked" in done.stderr, done
 
 
 def check_produce_warns(node: Node, registry: Registry) -> None:
@@ -269,6 +325,9 @@ def main(thalweg: str, folder: str) -> None:
         check_choices(node, registry, Path(folder))
         check_long_keys(node, registry)
         check_no_commit_without_decoding(node, registry)
+        check_a_subject_follows_the_id(node, registry)
+        check_keys_with_unknown_ids(node, registry)
+        check_the_collectors_default_batch(node)
         check_settings(node, registry, Path(folder))
         check_produce_warns(node, registry)
         check_open_transaction(node)

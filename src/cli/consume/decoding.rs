@@ -36,6 +36,8 @@ pub type Outcome = Option<Result<Decoded, String>>;
 pub struct Flags {
     topic: Option<String>,
     registry: Option<String>,
+    /// Whether the registry only serves a warning, so that the command works without it.
+    is_registry_optional: bool,
     /// The choices without their files, and the paths of those.
     choices: [(Choice, Vec<PathBuf>); 2],
     stops_at_undecoded: bool,
@@ -88,6 +90,7 @@ impl Flags {
         let mut flags = Self {
             topic: text("topic"),
             registry: text(REGISTRY),
+            is_registry_optional: name == "produce",
             ..Self::default()
         };
         if name == "consume" {
@@ -129,7 +132,13 @@ impl Decoding {
         let registry = url
             .map(|url| schema_registry::open(&url, &setting))
             .transpose();
-        let registry = registry.map_err(|why| Failure::config(format!("{source}: {why}")))?;
+        let registry = match registry {
+            Err(why) if flags.is_registry_optional => {
+                eprintln!("thalweg: the topic's schema is not checked: {source}: {why}");
+                None
+            }
+            opened => opened.map_err(|why| Failure::config(format!("{source}: {why}")))?,
+        };
         let mut decoding = Self {
             decoder: registry.map(|it| Decoder::unlimited(it, topic)),
             stops_at_undecoded: flags.stops_at_undecoded,
@@ -173,8 +182,6 @@ impl Decoding {
         };
         let frame = Frame::find(part, data, &record.headers);
         let (chosen, decoder) = (&self.chosen[part as usize], self.decoder.as_mut());
-        // Keys of eight bytes are mostly integers, which are not meant to be decoded.
-        let may_be_integer = chosen.is_none() && frame.is_some_and(|it| it.may_be_integer());
         let decoded = match (chosen, decoder, frame) {
             (Some(chosen), decoder, _) => chosen.decode(data, frame, decoder).transpose(),
             (None, Some(decoder), Some(frame)) => Some(decoder.decode(frame)),
@@ -183,7 +190,7 @@ impl Decoding {
         };
         let outcome = match decoded {
             Some(Err(DecodeError::Unavailable(why))) => return Err(Failure::unavailable(why)),
-            Some(Err(error)) if part == Part::Key && may_be_integer => {
+            Some(Err(error)) if part == Part::Key && !self.keys_have_format()? => {
                 return Ok((error != DecodeError::Deferred).then(|| Err(error.to_string())));
             }
             Some(Err(DecodeError::Deferred)) => Some(Err("it looks like an integer".to_owned())),
@@ -197,6 +204,16 @@ impl Decoding {
             _ => {}
         }
         Ok(outcome)
+    }
+
+    /// Returns whether keys are meant to be decoded. Hashes and integers may only look framed.
+    fn keys_have_format(&mut self) -> Result<bool, Failure> {
+        match (&self.chosen[Part::Key as usize], &mut self.decoder) {
+            (None, Some(decoder)) => decoder
+                .keys_have_schemas()
+                .map_err(|error| Failure::unavailable(error.to_string())),
+            (chosen, _) => Ok(chosen.is_some()),
+        }
     }
 
     fn on_undecoded(
