@@ -162,7 +162,9 @@ fn every_integration_test_is_a_module_of_the_one_program() {
         if !name.contains('/') && name != "all" && !program.contains(&format!("\nmod {name};")) {
             violations.push(format!("{}: not in tests/all.rs", source.path));
         }
-        if !source.path.starts_with("loadgen/") && source.code.contains("#[path") {
+        // The models of loom must compile the runtime's own files with other atomics.
+        let may_name_paths = ["loadgen/", "tests/loom/"].map(|it| source.path.starts_with(it));
+        if !may_name_paths.contains(&true) && source.code.contains("#[path") {
             violations.push(format!("{}: a module with a path", source.path));
         }
         if source.path.starts_with("tests/simulator/src/") && source.code.contains("#[test]") {

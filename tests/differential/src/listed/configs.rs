@@ -58,7 +58,7 @@ pub const LISTED: &[Listed] = &[
         ["results[~-topic].configs[retention.ms].documentation", "\"This configuration *\"",
             "\"How long *.\""],
         ["results[~-topic].configs[segment.ms].documentation", "\"This configuration *\"",
-            "\"The longest *\""],
+            "\"Records of a compacted topic *\""],
     ],  "the documentation is worded differently"),
     listed("DescribeConfigs", &["others/all loggers"], &[
         ["results[1000].configs[*]",
