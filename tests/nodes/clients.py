@@ -3,7 +3,7 @@
 import subprocess
 import time
 
-from confluent_kafka import Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from harness import wait_for
 
 LOOK_S = 0.05
@@ -142,7 +142,10 @@ def read_all(writer, servers, isolation="read_committed"):
                        "enable.auto.commit": False, "auto.offset.reset": "error",
                        "isolation.level": isolation, "enable.partition.eof": True})
     places = [TopicPartition(writer.name, partition, 0) for partition in range(writer.partitions)]
-    ends = [reader.get_watermark_offsets(place, READ_S)[1] for place in places]
+    # librdkafka does not repeat this query if a leader has just changed.
+    ends = wait_for("every leader tells its end",
+                    lambda: [reader.get_watermark_offsets(place, READ_S)[1] for place in places],
+                    timeout_s=READ_S, retried=(KafkaException,))
     reader.assign(places)
     found = [[] for _ in places]
     offsets = [0 for _ in places]
