@@ -14,7 +14,9 @@ use bytes::Bytes;
 
 use crate::batches::{Batch, InvalidBatch, Reader, with_header};
 use crate::checkpoint::Checkpoint;
+use crate::compare::Pair;
 use crate::gap_marker::GapMarker;
+use crate::partitions::{Bound, offset_of};
 use crate::routing::Route;
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
@@ -134,16 +136,22 @@ fn first_record(first: &Batch, mut rest: Bytes) -> i64 {
     end
 }
 
-/// Returns the producers whose open transactions have no records on the source any more. It reads
-/// from the first open transaction on, until it has seen a record of each.
+/// The open transactions that have no records on the source any more.
+pub struct Vanished {
+    pub producers: Vec<i64>,
+    /// Whether the target has no open transaction, because its log start has passed their records.
+    pub are_deleted_on_target: bool,
+}
+
+/// Reads the source from the first open transaction on, until it has seen a record of each.
 pub async fn find_vanished(
     context: Context<'_>,
-    source: Route,
+    pair: Pair,
     tail: &Checkpoint,
-) -> Result<Vec<i64>, Failure> {
+) -> Result<Vanished, Failure> {
     let mut open: BTreeMap<i64, i64> = tail.open.clone();
     let first = open.values().copied().min().unwrap_or(tail.offset);
-    let mut reader = Reader::new(context, source, first..tail.offset);
+    let mut reader = Reader::new(context, pair.source, first..tail.offset);
     while !open.is_empty()
         && let Some(batch) = reader.next().await?
     {
@@ -153,7 +161,27 @@ pub async fn find_vanished(
             open.remove(&producer);
         }
     }
-    Ok(open.into_keys().collect())
+    let are_deleted_on_target =
+        !open.is_empty() && is_stable_up_to(context, &pair.target, tail.offset).await?;
+    Ok(Vanished {
+        producers: open.into_keys().collect(),
+        are_deleted_on_target,
+    })
+}
+
+/// Returns whether the target has no open transaction below `end`. The appends up to there may
+/// still be in flight, and one of them may move the log start.
+async fn is_stable_up_to(context: Context<'_>, target: &Route, end: i64) -> Result<bool, Failure> {
+    let has_arrived = async || {
+        if offset_of(&context, target, Bound::HighWatermark).await? < end {
+            let message = format!("{target} has yet to reach offset {end}");
+            return Err(Failure::try_again(message));
+        }
+        Ok(())
+    };
+    let deadline = context.now() + context.timing.metadata;
+    context.retry_until(deadline, has_arrived).await?;
+    Ok(offset_of(&context, target, Bound::LastStable).await? >= end)
 }
 
 /// Returns an append that aborts transactions at the beginning of a chunk's doubtful gap, or `None`

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::checkpoint::Checkpoint;
-use crate::chunk::find_vanished;
+use crate::chunk::{Vanished, find_vanished};
 use crate::compare::{Outcome, compare_all};
 use crate::copier::{
     AppendPlan, Appender, Copier, FetchPlan, GapCheck, PartitionKey, Save, Snapshot,
@@ -43,7 +43,7 @@ enum Event<'a> {
     Appended(Appender, Results<Appended>),
     Fetched(i32, Result<Results<Fetched>, Failure>),
     Validated(Vec<PartitionKey>, Vec<Subject>, Results<Validated>),
-    DoubtResolved(PartitionKey, Checkpoint, Result<Vec<i64>, Failure>),
+    DoubtResolved(PartitionKey, Checkpoint, Result<Vanished, Failure>),
     GapChecked(GapCheck, Result<Outcome, Failure>),
     Saved(Saver<'a>, Save, Result<(), Failure>),
     Routed(Box<[Client<'a>; 2]>, Result<[Topology; 2], Failure>),
@@ -216,10 +216,10 @@ impl<'a> Run<'a> {
             });
         }
         if !self.tasks.contains(Task::Doubt)
-            && let Some((key, source, tail)) = self.copier.plan_doubt()
+            && let Some((key, pair, tail)) = self.copier.plan_doubt()
         {
             self.tasks.spawn(Task::Doubt, async move {
-                let vanished = find_vanished(context, source, &tail).await;
+                let vanished = find_vanished(context, pair, &tail).await;
                 Event::DoubtResolved(key, tail, vanished)
             });
         }

@@ -3,10 +3,9 @@
 
 use super::{Copier, PartitionKey, Phase};
 use crate::checkpoint::Checkpoint;
-use crate::chunk;
+use crate::chunk::{self, Vanished};
 use crate::compare::{Outcome, Pair, Scope};
 use crate::gap_marker::marker_missed;
-use crate::routing::Route;
 use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
 
@@ -20,22 +19,18 @@ pub struct GapCheck {
 
 impl Copier {
     /// Returns a partition whose chunk waits because a transaction may have ended in its gap.
-    pub fn plan_doubt(&self) -> Option<(PartitionKey, Route, Checkpoint)> {
+    pub fn plan_doubt(&self) -> Option<(PartitionKey, Pair, Checkpoint)> {
         self.appendable.values().flatten().find_map(|key| {
             let partition = self.partitions.get(key)?;
             partition.queued.as_ref()?.chunk.doubtful.as_ref()?;
-            Some((
-                *key,
-                partition.pair.as_ref()?.source.clone(),
-                partition.tail.clone()?,
-            ))
+            Some((*key, partition.pair.clone()?, partition.tail.clone()?))
         })
     }
 
     pub fn on_doubt_resolved(
         &mut self,
         (key, examined): (PartitionKey, &Checkpoint),
-        result: Result<Vec<i64>, Failure>,
+        result: Result<Vanished, Failure>,
         (now, now_ms): (Ticks, i64),
     ) {
         let Some(partition) = self.live(key) else {
@@ -55,12 +50,12 @@ impl Copier {
         };
         let copy = &self.topics[&key.topic].copy;
         let has_markers = examined.has_missed_no_marker(copy.delete_retention_ms, now_ms);
-        let aborts = chunk::aborts(&queued.chunk, examined, &vanished, now_ms);
+        let aborts = chunk::aborts(&queued.chunk, examined, &vanished.producers, now_ms);
         // An abort in a backup may hide committed records that only the backup still has.
         match aborts.filter(|_| !copy.binding.keep) {
-            _ if vanished.is_empty() => {}
+            _ if vanished.producers.is_empty() => {}
             Some(aborts) => queued.chunk = aborts,
-            None if has_markers => {}
+            None if has_markers || vanished.are_deleted_on_target => {}
             None => return self.stop(key.topic, marker_missed(key.index, examined.offset), true),
         }
         queued.chunk.doubtful = None;
