@@ -3,12 +3,15 @@
 use std::time::{Duration, Instant};
 
 use crate::failures::connection_failure;
-use crate::{ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, address_of};
+use crate::{
+    ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, address_of, metadata_request,
+    requests,
+};
 use thalweg_base::NodeId;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::codes::BROKER_IDS_OF_NODES;
-use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
+use thalweg_wire::messages::MetadataResponse;
 
 /// A connection to a broker. `Connector::connect` opens one.
 #[derive(Debug)]
@@ -32,15 +35,13 @@ impl Client {
 
     /// Fetches the metadata of `topic`, or of all topics. It creates no topic.
     pub fn metadata(&mut self, topic: Option<&str>) -> Result<MetadataResponse, Failure> {
-        let mut request = crate::metadata_request(topic);
-        request.topics.take_if(|_| topic.is_none());
+        let request = topic.map_or_else(requests::all_topics, |it| metadata_request([it]));
         Ok(self.call(&request)?.1)
     }
 
     /// Fetches the metadata without any topic: the brokers and the controller.
     pub fn brokers(&mut self) -> Result<MetadataResponse, Failure> {
-        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-        Ok(self.call(&request)?.1)
+        Ok(self.call(&requests::brokers())?.1)
     }
 
     /// Connects to the broker that `id_of` selects from the cluster metadata. A Thalweg node has

@@ -6,7 +6,8 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
-use crate::leaders::{self, Topic};
+use crate::connector::split_servers;
+use crate::leaders::{self, RoutingTable, Topic};
 use crate::{Client, Connector, Failure, Retry, RetryPolicy, metadata_request, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::MetadataResponse;
@@ -73,9 +74,7 @@ pub struct Cluster {
     /// Whether brokers may create the topic.
     create: bool,
     pub topic_id: uuid::Uuid,
-    table: Topic,
-    /// The advertised address of each broker that any Metadata response has listed.
-    brokers: BTreeMap<i32, String>,
+    table: RoutingTable,
     clients: BTreeMap<i32, Client>,
     /// The connection used for the last Metadata request. Reused because a dead bootstrap server
     /// could delay every refresh by seconds.
@@ -115,8 +114,7 @@ impl Cluster {
             topic: topic.to_owned(),
             create,
             topic_id: uuid::Uuid::nil(),
-            table: Topic::default(),
-            brokers: BTreeMap::new(),
+            table: RoutingTable::default(),
             clients: BTreeMap::new(),
             metadata_client: None,
             refreshed_at: Instant::now(),
@@ -138,9 +136,8 @@ impl Cluster {
 
     /// Returns the bootstrap server and all known brokers as a list for `Connector::connect`.
     pub fn servers(&self) -> String {
-        let advertised = self.brokers.values().map(String::as_str);
-        let servers = std::iter::once(self.bootstrap_server.as_str()).chain(advertised);
-        servers.collect::<Vec<_>>().join(",")
+        let bootstrap = split_servers(&self.bootstrap_server);
+        self.table.servers(bootstrap).join(",")
     }
 
     /// Refreshes the topic's metadata.
@@ -183,7 +180,7 @@ impl Cluster {
     }
 
     fn report_created(&self) {
-        let partitions = match self.table.partition_count() {
+        let partitions = match self.partition_count() {
             1 => "1 partition".to_owned(),
             count => format!("{count} partitions"),
         };
@@ -212,15 +209,12 @@ impl Cluster {
     }
 
     fn apply_metadata(&mut self, reply: &MetadataResponse) -> Result<(), Failure> {
-        // Keep unlisted brokers: they may be the only ones running at the next refresh.
-        self.brokers.extend(leaders::addresses(reply));
         if let Some(topic) = reply.topics.first() {
             self.connector
                 .check(topic.error_code, None, &shown(&self.topic))?;
             self.topic_id = topic.topic_id;
-            // Replace the whole table: a recreated topic may have fewer partitions.
-            self.table = Topic::of(topic);
         }
+        self.table.update(reply);
         Ok(())
     }
 
@@ -283,7 +277,7 @@ impl Cluster {
     /// misconfigured and retrying will not help.
     fn is_reachable(&mut self) -> bool {
         if !self.reached {
-            let advertised = self.brokers.values().cloned().collect();
+            let advertised = self.table.brokers.values().cloned().collect();
             let found =
                 self.connector
                     .connect_first(advertised, Connector::connect_advertised, |_| false);
@@ -316,14 +310,19 @@ impl Cluster {
         }
     }
 
+    fn partition_count(&self) -> i32 {
+        let topic = self.table.topics.get(self.topic.as_str());
+        topic.map_or(0, Topic::partition_count)
+    }
+
     pub fn partitions(&self) -> Vec<i32> {
-        (0..self.table.partition_count()).collect()
+        (0..self.partition_count()).collect()
     }
 
     /// Returns the partitions that have a leader, or all partitions if none has one.
     pub fn led(&self) -> Vec<i32> {
         let mut led = self.partitions();
-        led.retain(|partition| self.table.leader(*partition).is_some());
+        led.retain(|partition| self.table.leader(&self.topic, *partition).is_some());
         if led.is_empty() {
             self.partitions()
         } else {
@@ -333,26 +332,26 @@ impl Cluster {
 
     /// Fails if the topic does not have this partition.
     pub fn check_partition(&self, partition: i32) -> Result<(), Failure> {
-        if (0..self.table.partition_count()).contains(&partition) {
+        if (0..self.partition_count()).contains(&partition) {
             return Ok(());
         }
         Err(Failure::failed(format!(
             "{} has no partition {partition}; it has {}, counted from 0",
             self.topic,
-            self.table.partition_count()
+            self.partition_count()
         )))
     }
 
     /// Groups `partitions` by the broker id of their leader.
     pub fn by_leader(&self, partitions: &[i32]) -> BTreeMap<i32, Vec<i32>> {
-        leaders::by_leader(partitions, |it| Some(self.table.leader(it)?.broker))
+        leaders::by_leader(partitions, |it| self.table.leader(&self.topic, it))
     }
 
     /// Returns the connection to `broker`, reconnecting if it was closed.
     pub fn client(&mut self, broker: i32) -> Result<&mut Client, Failure> {
         self.clients
             .retain(|id, client| *id != broker || client.is_open());
-        let address = self.brokers.get(&broker).ok_or_else(|| {
+        let address = self.table.brokers.get(&broker).ok_or_else(|| {
             let topic = &self.topic;
             let command = format!("'thalweg topic describe {topic}'");
             let place = self.connector.interface.choose(&*command, "its page");

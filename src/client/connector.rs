@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -201,7 +201,12 @@ impl Connector {
             |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {remedy}"));
         let mut last = Error::from(ErrorKind::NotFound);
         for resolved in at.resolve().map_err(unreachable)? {
-            match Connection::open_with(resolved, &at.host, self.config, self.security.clone()) {
+            // The caller may have resolved the name that the certificate has.
+            let host = match at.host.parse::<IpAddr>() {
+                Ok(_) => self.host_name(resolved),
+                Err(_) => at.host.clone(),
+            };
+            match Connection::open_with(resolved, &host, self.config, self.security.clone()) {
                 Ok(connection) => return Ok(self.client(connection, address)),
                 Err(ClientError::Unreachable(_, error)) => last = error,
                 Err(error) => {

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use crate::admin::status::Status;
+use crate::connector::REQUEST_TIMEOUT;
 use crate::leaders::addresses;
 use crate::member::GroupCoordinator;
-use crate::retry::RetryPolicy;
+use crate::retry::{Retry, RetryPolicy};
 use crate::{Client, ClientError, Connection, Connector, Failure, address_of, shown, text};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
@@ -72,6 +73,36 @@ pub struct Coordinator {
     client: Option<Client>,
     /// Whether a response was COORDINATOR_NOT_AVAILABLE since the last `take_unavailable`.
     was_unavailable: bool,
+    policy: CoordinatorPolicy,
+}
+
+/// How long a `Coordinator` waits, and what it retries.
+#[derive(Clone, Copy, Debug)]
+pub struct CoordinatorPolicy {
+    pub retry: Retry,
+    /// Selects the error codes after which the coordinator is looked up and asked again.
+    pub retries_code: fn(i16) -> bool,
+    /// Whether a failed connection is retried too.
+    pub reconnects: bool,
+    /// The timeout of JoinGroup, whose response waits for the other members.
+    pub join_timeout: Duration,
+}
+
+/// A request that has not reached a working coordinator.
+#[derive(Debug)]
+pub struct CoordinatorError {
+    pub failure: Failure,
+    /// The error code of FindCoordinator, if the lookup was rejected.
+    pub lookup_code: Option<i16>,
+}
+
+impl From<Failure> for CoordinatorError {
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            lookup_code: None,
+        }
+    }
 }
 
 impl Coordinator {
@@ -84,15 +115,37 @@ impl Coordinator {
         key: &str,
     ) -> Result<Self, Failure> {
         let mut client = connector.connect(servers)?;
-        let address = connector.with_retries(|| find(&mut client, kind, key))?;
+        let address =
+            connector.with_retries(|| find(&mut client, kind, key).map_err(|it| it.failure))?;
+        let policy = CoordinatorPolicy {
+            retry: Retry::within(connector.retry_timeout),
+            retries_code: is_coordinator_error,
+            reconnects: true,
+            join_timeout: JOIN_TIMEOUT,
+        };
         Ok(Self {
+            client: Some(connector.connect_advertised(&address)?),
+            ..Self::unconnected(connector, servers, kind, key, policy)
+        })
+    }
+
+    /// Returns a handle that finds the coordinator with its first request.
+    pub fn unconnected(
+        connector: &Connector,
+        servers: &str,
+        kind: KeyType,
+        key: &str,
+        policy: CoordinatorPolicy,
+    ) -> Self {
+        Self {
             connector: connector.clone(),
             servers: servers.to_owned(),
             kind,
             key: key.to_owned(),
-            client: Some(connector.connect_advertised(&address)?),
+            client: None,
             was_unavailable: false,
-        })
+            policy,
+        }
     }
 
     pub fn connector(&self) -> &Connector {
@@ -111,14 +164,13 @@ impl Coordinator {
 
     /// Returns a handle to the same coordinator with a separate connection.
     pub fn another(&self) -> Self {
-        Self {
-            connector: self.connector.clone(),
-            servers: self.servers.clone(),
-            kind: self.kind,
-            key: self.key.clone(),
-            client: None,
-            was_unavailable: false,
-        }
+        Self::unconnected(
+            &self.connector,
+            &self.servers,
+            self.kind,
+            &self.key,
+            self.policy,
+        )
     }
 
     pub fn group_id(&self) -> GroupId {
@@ -133,8 +185,25 @@ impl Coordinator {
         max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
-        RetryPolicy::new(self.connector.retry_timeout)
-            .run(|| self.call_once(request, max_version, &code_of))
+        let result = self.call_unchecked(request, max_version, &code_of);
+        self.check_served(result, code_of)
+    }
+
+    /// Like `call`, but returns the last response whatever its error code is.
+    pub fn call_unchecked<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, CoordinatorError> {
+        let policy = self.policy;
+        let attempt = || self.send(request, max_version, &code_of);
+        RetryPolicy::with(policy.retry).repeat(attempt, |result| match result {
+            Ok(reply) => (policy.retries_code)(code_of(reply)),
+            Err(error) => {
+                error.failure.is_retriable() && (policy.reconnects || error.lookup_code.is_some())
+            }
+        })
     }
 
     /// Sends `request` to the coordinator once, without retries.
@@ -144,22 +213,49 @@ impl Coordinator {
         max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
+        let result = self.send(request, max_version, &code_of);
+        self.check_served(result, code_of)
+    }
+
+    /// Sends `request`, and keeps the connection unless the coordinator may have moved.
+    fn send<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, CoordinatorError> {
         let mut client = self.take_client()?;
-        let (_, reply) = if R::KEY == ApiKey::JoinGroup as i16 {
-            client.call_within(request, max_version, JOIN_TIMEOUT)?
-        } else {
-            client.call_at_most(request, max_version)?
+        let (_, reply) = match ApiKey::try_from(R::KEY) {
+            // This response waits for the group's leader, which may outlast a short timeout.
+            Ok(ApiKey::SyncGroup) => client.call_within(request, max_version, REQUEST_TIMEOUT)?,
+            Ok(ApiKey::JoinGroup) => {
+                client.call_within(request, max_version, self.policy.join_timeout)?
+            }
+            _ => client.call_at_most(request, max_version)?,
         };
         let code = code_of(&reply);
         self.was_unavailable |= code == ErrorCode::CoordinatorNotAvailable.code();
+        if !(self.policy.retries_code)(code) {
+            self.client = Some(client);
+        }
+        Ok(reply)
+    }
+
+    /// Returns a response unless it says that the coordinator is loading, unavailable or has moved.
+    fn check_served<T>(
+        &self,
+        result: Result<T, CoordinatorError>,
+        code_of: impl Fn(&T) -> i16,
+    ) -> Result<T, Failure> {
+        let reply = result.map_err(|it| it.failure)?;
+        let code = code_of(&reply);
         if is_coordinator_error(code) {
             let kind = match self.kind {
                 KeyType::Group => "group",
                 KeyType::Transaction => "transactional id",
             };
-            client.check(code, None, &format!("{kind} {}", shown(&self.key)))?;
+            self.check(code, None, &format!("{kind} {}", shown(&self.key)))?;
         }
-        self.client = Some(client);
         Ok(reply)
     }
 
@@ -185,19 +281,20 @@ impl Coordinator {
 
     /// Returns true if the coordinator supports requests of type `R`.
     pub fn supports<R: Request>(&mut self) -> Result<bool, Failure> {
-        let client = RetryPolicy::new(self.connector.retry_timeout).run(|| self.take_client())?;
+        let client = RetryPolicy::with(self.policy.retry)
+            .run(|| self.take_client().map_err(|it| it.failure))?;
         Ok(self.client.insert(client).version_for::<R>().is_ok())
     }
 
     /// Takes the open connection, or finds the coordinator again and connects to it.
-    fn take_client(&mut self) -> Result<Client, Failure> {
+    fn take_client(&mut self) -> Result<Client, CoordinatorError> {
         if let Some(client) = self.client.take().filter(Client::is_open) {
             return Ok(client);
         }
         let mut client = self.connector.connect(&self.servers)?;
         let address = find(&mut client, self.kind, &self.key)?;
         drop(client);
-        self.connector.connect_advertised(&address)
+        Ok(self.connector.connect_advertised(&address)?)
     }
 }
 
@@ -255,7 +352,7 @@ impl Connector {
 }
 
 /// Returns the address of the coordinator of `key`.
-fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, Failure> {
+fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, CoordinatorError> {
     let lookup = client.with_connection(|connection| {
         let version = connection.negotiate::<FindCoordinatorRequest>(FIND_VERSION_MAX)?;
         connection.find_coordinator(kind, key, version)
@@ -264,7 +361,10 @@ fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, Failure
         Lookup::Found(address) => Ok(address),
         Lookup::Rejected(code, message) => {
             let what = format!("the coordinator of {}", shown(key));
-            Err(client.connector.rejection(code, message.as_deref(), &what))
+            Err(CoordinatorError {
+                failure: client.connector.rejection(code, message.as_deref(), &what),
+                lookup_code: Some(code),
+            })
         }
     }
 }

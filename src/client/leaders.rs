@@ -1,6 +1,7 @@
 //! Partition leaders and broker addresses, as Metadata responses report them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use uuid::Uuid;
 
@@ -8,13 +9,22 @@ use crate::{address_of, text};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::membership::PartitionOf;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 /// The leader id in the metadata of a partition that has no leader.
 const NO_LEADER: i32 = -1;
 
-/// The routing table of one topic, by which the blocking and the nonblocking client find leaders.
+/// The table by which the commands, the console, the mirror and the load engine find leaders.
+#[derive(Clone, Debug, Default)]
+pub struct RoutingTable {
+    /// The advertised `HOST:PORT` of each broker, by broker id.
+    pub brokers: BTreeMap<i32, String>,
+    /// The topics that exist, and those that the user may not describe.
+    pub topics: BTreeMap<Arc<str>, Topic>,
+}
+
+/// The partitions of one topic.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
     /// Nil before Kafka 2.8.
@@ -32,7 +42,7 @@ pub struct Leader {
 }
 
 impl Topic {
-    pub(crate) fn of(described: &MetadataResponseTopic) -> Self {
+    fn of(described: &MetadataResponseTopic) -> Self {
         let unknown = Leader {
             broker: NO_LEADER,
             epoch: -1,
@@ -71,49 +81,41 @@ impl Topic {
     }
 }
 
-/// The leaders of partitions that the caller numbers with `P`; within one topic, that is the index.
-#[derive(Debug, Default)]
-pub struct Leaders<P = i32> {
-    /// The advertised `HOST:PORT` of each broker, by broker id.
-    pub brokers: BTreeMap<i32, String>,
-    /// The broker id of each partition's leader; negative if it has none.
-    pub partitions: BTreeMap<P, i32>,
-}
-
-impl Leaders {
-    /// Builds the table from the metadata of a single topic.
-    pub fn of_topic(metadata: &MetadataResponse) -> Self {
-        let mut leaders = Self::default();
-        leaders.update(metadata, |_, partition| Some(partition.partition_index));
-        leaders
+impl RoutingTable {
+    pub fn of(metadata: &MetadataResponse) -> Self {
+        let mut table = Self::default();
+        table.update(metadata);
+        table
     }
-}
 
-impl<P: Copy + Ord> Leaders<P> {
-    /// Adds the brokers of `metadata`, and each partition for which `identify`, given the topic's
-    /// name, returns an id.
-    pub fn update(
-        &mut self,
-        metadata: &MetadataResponse,
-        mut identify: impl FnMut(&str, &MetadataResponsePartition) -> Option<P>,
-    ) {
+    /// Replaces the topics that `metadata` describes, and keeps the others. It also keeps unlisted
+    /// brokers, which may be the only ones that run at the next refresh.
+    pub fn update(&mut self, metadata: &MetadataResponse) {
         self.brokers.extend(addresses(metadata));
         for topic in &metadata.topics {
-            let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
-            for partition in &topic.partitions {
-                if let Some(id) = identify(name, partition) {
-                    self.partitions.insert(id, partition.leader_id.0);
-                }
+            let Some(name) = &topic.name else { continue };
+            if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+                self.topics.remove(name.as_str());
+            } else {
+                self.topics.insert(name.as_str().into(), Topic::of(topic));
             }
         }
     }
 
-    /// Returns the broker id of the leader of `partition`, if it has one.
-    pub fn leader(&self, partition: P) -> Option<i32> {
-        self.partitions
-            .get(&partition)
-            .copied()
-            .filter(|id| *id >= 0)
+    /// Returns the broker id of a partition's leader, if it has one.
+    pub fn leader(&self, topic: &str, index: i32) -> Option<i32> {
+        Some(self.topics.get(topic)?.leader(index)?.broker)
+    }
+
+    /// Returns the addresses to ask for metadata: the bootstrap servers, which may be removed from
+    /// the cluster, and then the other brokers.
+    pub(crate) fn servers(&self, mut bootstrap: Vec<String>) -> Vec<String> {
+        for address in self.brokers.values() {
+            if !bootstrap.contains(address) {
+                bootstrap.push(address.clone());
+            }
+        }
+        bootstrap
     }
 
     /// Returns true if all brokers share one address. Thalweg may list each shard as a broker.
@@ -121,9 +123,18 @@ impl<P: Copy + Ord> Leaders<P> {
         self.brokers.values().min() == self.brokers.values().max()
     }
 
-    /// Groups `partitions` by the broker id of their leader. Those without one are under -1.
-    pub fn by_leader(&self, partitions: &[P]) -> BTreeMap<i32, Vec<P>> {
-        by_leader(partitions, |it| self.leader(it))
+    /// Groups the partitions that have a leader by its address. Those of a topic stay adjacent.
+    pub fn by_address(&self) -> BTreeMap<String, Vec<PartitionOf>> {
+        let mut led: BTreeMap<String, Vec<PartitionOf>> = BTreeMap::new();
+        for (name, topic) in &self.topics {
+            for (index, leader) in (0..).zip(&topic.leaders) {
+                if let Some(address) = self.brokers.get(&leader.broker) {
+                    let partitions = led.entry(address.clone()).or_default();
+                    partitions.push((name.to_string(), index));
+                }
+            }
+        }
+        led
     }
 }
 
@@ -134,7 +145,7 @@ pub(crate) fn addresses(metadata: &MetadataResponse) -> BTreeMap<i32, String> {
 }
 
 /// Groups `partitions` by the broker id that `leader_of` returns. Those without one are under -1.
-pub(crate) fn by_leader<P: Copy>(
+pub fn by_leader<P: Copy>(
     partitions: &[P],
     leader_of: impl Fn(P) -> Option<i32>,
 ) -> BTreeMap<i32, Vec<P>> {
@@ -146,22 +157,6 @@ pub(crate) fn by_leader<P: Copy>(
     groups
 }
 
-/// Groups the partitions that have a leader by its address. Those of a topic stay adjacent.
-pub(crate) fn by_address(metadata: &MetadataResponse) -> BTreeMap<String, Vec<PartitionOf>> {
-    let addresses = addresses(metadata);
-    let mut led: BTreeMap<String, Vec<PartitionOf>> = BTreeMap::new();
-    for topic in &metadata.topics {
-        let Some(name) = &topic.name else { continue };
-        for (index, leader) in (0..).zip(Topic::of(topic).leaders) {
-            if let Some(address) = addresses.get(&leader.broker) {
-                let partitions = led.entry(address.clone()).or_default();
-                partitions.push((name.to_string(), index));
-            }
-        }
-    }
-    led
-}
-
 /// Builds a Metadata request for `topics` that does not create them.
 pub fn metadata_request(topics: impl IntoIterator<Item = impl AsRef<str>>) -> MetadataRequest {
     let names = topics.into_iter().map(|it| TopicName(text(it.as_ref())));
@@ -169,4 +164,49 @@ pub fn metadata_request(topics: impl IntoIterator<Item = impl AsRef<str>>) -> Me
     MetadataRequest::default()
         .with_topics(Some(topics.collect()))
         .with_allow_auto_topic_creation(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_wire::messages::metadata_response::{
+        MetadataResponseBroker, MetadataResponsePartition,
+    };
+
+    /// Lists one broker and one topic, which is unknown if it has no partitions.
+    fn response(broker: i32, name: &str, leaders: &[i32]) -> MetadataResponse {
+        let broker = MetadataResponseBroker::default()
+            .with_node_id(broker.into())
+            .with_host(text("h"))
+            .with_port(broker);
+        let mut topic = MetadataResponseTopic::default().with_name(Some(TopicName(text(name))));
+        for (index, leader) in (0..).zip(leaders) {
+            let partition = MetadataResponsePartition::default().with_partition_index(index);
+            topic
+                .partitions
+                .push(partition.with_leader_id((*leader).into()));
+        }
+        if leaders.is_empty() {
+            topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
+        }
+        MetadataResponse::default()
+            .with_brokers(vec![broker])
+            .with_topics(vec![topic])
+    }
+
+    #[test]
+    fn an_update_replaces_only_its_topics_and_keeps_unlisted_brokers() {
+        let mut table = RoutingTable::of(&response(1, "kept", &[1, NO_LEADER]));
+        table.update(&response(1, "recreated", &[1, 1]));
+        table.update(&response(1, "deleted", &[1]));
+
+        table.update(&response(2, "recreated", &[2]));
+        table.update(&response(2, "deleted", &[]));
+
+        let led = table.by_address();
+        assert_eq!(led["h:1"], [("kept".to_owned(), 0)]);
+        assert_eq!(led["h:2"], [("recreated".to_owned(), 0)]);
+        assert_eq!(table.leader("kept", 1), None);
+        assert_eq!(table.servers(vec!["h:2".to_owned()]), ["h:2", "h:1"]);
+    }
 }

@@ -27,8 +27,8 @@ use thalweg_wire::messages::{
     AlterShareGroupOffsetsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
     DescribeUserScramCredentialsRequest, FetchRequest, GroupId, HeartbeatRequest,
-    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    ProduceRequest, TopicName,
+    InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetFetchRequest, ProduceRequest, TopicName,
 };
 use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
 
@@ -37,6 +37,18 @@ const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
 /// The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+
+/// Builds a request for the brokers and the controller, without any topic.
+pub fn brokers() -> MetadataRequest {
+    MetadataRequest::default().with_topics(Some(Vec::new()))
+}
+
+/// Builds a request for the brokers and all topics that the user may see.
+pub fn all_topics() -> MetadataRequest {
+    MetadataRequest::default()
+        .with_topics(None)
+        .with_allow_auto_topic_creation(false)
+}
 
 /// Builds a request for topics that all have the same counts and configs.
 pub fn create_topics(

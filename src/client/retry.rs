@@ -32,14 +32,10 @@ impl Retry {
     }
 
     /// Repeats `attempt` while its outcome `is_retriable`, until the timeout. Returns the last one.
-    pub fn run<T>(self, mut attempt: impl FnMut() -> T, is_retriable: impl Fn(&T) -> bool) -> T {
-        let started = Instant::now();
-        loop {
-            let outcome = attempt();
-            if !is_retriable(&outcome) || !self.back_off(started) {
-                return outcome;
-            }
-        }
+    pub fn run<T>(self, attempt: impl FnMut() -> T, is_retriable: impl Fn(&T) -> bool) -> T {
+        let mut policy = RetryPolicy::with(self);
+        policy.since = Some(Instant::now());
+        policy.repeat(attempt, is_retriable)
     }
 
     /// Repeats `attempt` while it fails with an error that `is_retriable`, until the timeout.
@@ -70,12 +66,6 @@ impl Retry {
     pub(crate) fn pause_after(self, elapsed: Duration) -> Option<Duration> {
         (elapsed < self.timeout).then_some(self.backoff)
     }
-
-    /// Sleeps before the next attempt. Returns false at once if the timeout has expired.
-    fn back_off(self, started: Instant) -> bool {
-        let pause = self.pause_after(started.elapsed());
-        pause.map(thread::sleep).is_some()
-    }
 }
 
 /// A fixed backoff with a timeout that runs from the first consecutive failure.
@@ -101,19 +91,34 @@ impl RetryPolicy {
     }
 
     /// Calls `attempt` until it succeeds, fails with a non-retriable error, or the timeout expires.
-    pub fn run<T>(mut self, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    pub fn run<T>(self, attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+        self.repeat(attempt, |it| it.as_ref().is_err_and(Failure::is_retriable))
+    }
+
+    /// Repeats `attempt` while its outcome `is_retriable`, until the timeout. Returns the last one.
+    pub(crate) fn repeat<T>(
+        mut self,
+        mut attempt: impl FnMut() -> T,
+        is_retriable: impl Fn(&T) -> bool,
+    ) -> T {
         loop {
-            match attempt() {
-                Err(failure) if failure.is_retriable() => self.wait(failure)?,
-                done => return done,
+            let outcome = attempt();
+            if !is_retriable(&outcome) || !self.back_off() {
+                return outcome;
             }
         }
     }
 
     /// Sleeps before the next attempt, or returns `failure` if the timeout has expired.
     pub fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
-        let since = *self.since.get_or_insert_with(Instant::now);
-        self.retry.back_off(since).then_some(()).ok_or(failure)
+        self.back_off().then_some(()).ok_or(failure)
+    }
+
+    /// Sleeps before the next attempt. Returns false at once if the timeout has expired.
+    fn back_off(&mut self) -> bool {
+        let since = self.since.get_or_insert_with(Instant::now);
+        let pause = self.retry.pause_after(since.elapsed());
+        pause.map(thread::sleep).is_some()
     }
 
     /// Returns true if an attempt has failed since the last `reset`.

@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::batch::ProducerId;
@@ -15,12 +16,12 @@ use super::sender::connection_config;
 use super::{LoadError, Plan};
 use thalweg_client::admin::{TopicCounts, name_of};
 use thalweg_client::responses::{self, Entries, first_error};
-use thalweg_client::{Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests};
+use thalweg_client::{
+    Connection, Connector, LATEST, Retry, RoutingTable, metadata_request, requests,
+};
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
-use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 use thalweg_wire::messages::{
-    CreateTopicsResponse, DeleteTopicsResponse, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse,
+    CreateTopicsResponse, DeleteTopicsResponse, ListOffsetsResponse, MetadataResponse,
 };
 use thalweg_wire::{ErrorCode, client};
 
@@ -46,7 +47,7 @@ const UNKNOWN_TOPIC: i16 = 3;
 /// A blocking admin connection, with one request in flight at a time.
 pub struct Admin {
     address: SocketAddr,
-    pub(super) connector: Connector,
+    connector: Connector,
     pub(super) connection: Connection,
     /// The topics whose creation the broker has confirmed on this connection.
     pub(super) created: Vec<String>,
@@ -76,8 +77,7 @@ impl Admin {
 
     /// Returns the number of brokers in the cluster metadata.
     pub fn brokers(&mut self) -> Result<usize, LoadError> {
-        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-        Ok(self.call(&request, 7)?.brokers.len())
+        Ok(self.call(&requests::brokers(), 7)?.brokers.len())
     }
 
     /// Allocates an id for an idempotent producer.
@@ -184,7 +184,7 @@ impl Admin {
     /// Builds the route to each partition's leader. A single broker is reached at this connection's
     /// address, regardless of what it advertises.
     pub(super) fn route(&mut self, plan: &Plan) -> Result<Route, LoadError> {
-        let leaders = self.leaders(plan, 0..plan.topics, |it| it.error_code == 0)?;
+        let leaders = self.leaders(plan, 0..plan.topics)?;
         let (led_by, brokers) = (led_by(plan, &leaders).ok_or(NO_LEADER)?, &leaders.brokers);
         let mut ids = led_by.clone();
         ids.sort_unstable();
@@ -203,7 +203,12 @@ impl Admin {
         let led_by = led_by.iter().map(index).collect();
         let leaders = ids.iter().zip(&addresses);
         let leaders = leaders.map(|(id, at)| Leader::new(*id, *at)).collect();
+        let mut connector = self.connector.clone();
         let addresses = if is_alone {
+            let local = brokers
+                .values()
+                .map(|it| (it.clone(), self.address.to_string()));
+            connector.local_addresses = Arc::new(local.collect());
             addresses
         } else {
             let all = brokers.values().map(|it| resolve(&self.connector, it));
@@ -211,7 +216,7 @@ impl Admin {
         };
         let brokers = Brokers {
             addresses,
-            connector: self.connector.clone(),
+            connector,
         };
         Ok(Route {
             brokers,
@@ -222,7 +227,7 @@ impl Admin {
 
     /// Measures the round trip of a Metadata request for all topics, excluding decoding.
     pub(super) fn describe_all(&mut self) -> Result<Duration, LoadError> {
-        let request = MetadataRequest::default().with_topics(None);
+        let request = requests::all_topics();
         let started = Instant::now();
         self.connection.call_undecoded(&request, 7)?;
         Ok(started.elapsed())
@@ -237,19 +242,15 @@ impl Admin {
         self.call(&metadata_request(topics.map(|it| plan.topic_name(it))), 7)
     }
 
-    /// Returns the leaders of the partitions of `topics` that `accept` selects.
+    /// Returns the leaders of the plan's topics with these indices.
     pub(super) fn leaders(
         &mut self,
         plan: &Plan,
         topics: Range<u32>,
-        mut accept: impl FnMut(&MetadataResponsePartition) -> bool,
-    ) -> Result<Leaders<GlobalPartition>, LoadError> {
-        let numbering = Numbering::of(plan);
-        let mut leaders = Leaders::default();
+    ) -> Result<RoutingTable, LoadError> {
+        let mut leaders = RoutingTable::default();
         for chunk in chunks(topics) {
-            leaders.update(&self.describe(plan, chunk)?, |topic, partition| {
-                accept(partition).then(|| numbering.global_named(topic, partition.partition_index))
-            });
+            leaders.update(&self.describe(plan, chunk)?);
         }
         Ok(leaders)
     }
@@ -257,16 +258,19 @@ impl Admin {
     /// Returns true if every partition has a leader, and an ISR of all its replicas or of as many
     /// as there are live brokers.
     fn is_ready(&mut self, plan: &Plan) -> Result<bool, LoadError> {
-        let mut in_sync = usize::MAX;
-        let leaders = self.leaders(plan, 0..plan.topics, |partition| {
-            let is_valid = partition.error_code == 0;
-            if is_valid {
-                in_sync = in_sync.min(partition.isr_nodes.len());
+        let mut leaders = RoutingTable::default();
+        for chunk in chunks(0..plan.topics) {
+            let reply = self.describe(plan, chunk)?;
+            let wanted = usize::from(plan.replicas).min(reply.brokers.len());
+            let mut partitions = reply.topics.iter().flat_map(|it| &it.partitions);
+            if partitions
+                .any(|it| it.error_code != 0 || plan.is_replicated() && it.isr_nodes.len() < wanted)
+            {
+                return Ok(false);
             }
-            is_valid
-        })?;
-        let wanted = usize::from(plan.replicas).min(leaders.brokers.len());
-        Ok(led_by(plan, &leaders).is_some() && (!plan.is_replicated() || in_sync >= wanted))
+            leaders.update(&reply);
+        }
+        Ok(led_by(plan, &leaders).is_some())
     }
 
     /// Returns the end offset of each partition of `topic`. This broker must lead them all.
@@ -331,9 +335,19 @@ impl Admin {
 }
 
 /// Returns the broker id of each partition's leader, or `None` if any has no leader.
-fn led_by(plan: &Plan, leaders: &Leaders<GlobalPartition>) -> Option<Vec<i32>> {
+fn led_by(plan: &Plan, leaders: &RoutingTable) -> Option<Vec<i32>> {
     let all = 0..plan.all_partitions() as u32;
-    all.map(|it| leaders.leader(it)).collect()
+    all.map(|it| leader_of(plan, leaders, it)).collect()
+}
+
+/// Returns the broker id of a partition's leader, if it has one.
+pub(super) fn leader_of(
+    plan: &Plan,
+    leaders: &RoutingTable,
+    partition: GlobalPartition,
+) -> Option<i32> {
+    let (topic, index) = named(plan, partition);
+    leaders.leader(&topic, index)
 }
 
 /// Resolves an advertised `HOST:PORT`.

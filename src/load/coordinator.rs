@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::admin::{Admin, RETRY, resolve};
+use super::admin::RETRY;
 use super::error::{check_code, is_retriable_code};
-use super::follow::{Brokers, response_timeout};
+use super::follow::Brokers;
 use super::route::{GlobalPartition, Numbering, named};
-use super::sender::Job;
+use super::sender::connection_config;
 use super::{LoadError, Plan};
-use thalweg_client::coordinator::{KeyType, Lookup};
+use thalweg_client::coordinator::{CoordinatorPolicy, KeyType};
 use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember};
-use thalweg_client::{Connection, requests, text};
+use thalweg_client::requests;
 use thalweg_wire::ApiKey;
 use thalweg_wire::client::Message;
 use thalweg_wire::membership::{self, PartitionOf};
 use thalweg_wire::messages::GroupId;
 
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The response timeout for JoinGroup and SyncGroup, longer than a rebalance may take.
+/// The response timeout for JoinGroup, longer than a rebalance may take.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A member's assignment in one generation.
@@ -34,20 +34,29 @@ pub struct Joined {
 /// A connection to the coordinator of one group.
 pub struct Coordinator<'a> {
     plan: &'a Plan,
-    brokers: &'a Brokers,
-    group: String,
-    /// The connection; `None` until the coordinator is found, and after it may have moved.
-    connection: Option<Connection>,
+    client: thalweg_client::Coordinator,
 }
 
 impl<'a> Coordinator<'a> {
-    pub fn new(job: &Job<'a>, group: &str) -> Self {
-        Self {
-            plan: job.plan,
-            brokers: &job.route.brokers,
-            group: group.to_string(),
-            connection: None,
-        }
+    /// Returns a coordinator whose responses may take `timeout`, except in a rebalance.
+    pub fn new(plan: &'a Plan, brokers: &Brokers, group: &str, timeout: Duration) -> Self {
+        let mut connector = brokers.connector.clone();
+        connector.config = connection_config(timeout);
+        let servers = Vec::from_iter(brokers.addresses.iter().map(SocketAddr::to_string));
+        let policy = CoordinatorPolicy {
+            retry: RETRY,
+            retries_code: is_retriable_code,
+            reconnects: plan.is_replicated(),
+            join_timeout: JOIN_TIMEOUT,
+        };
+        let client = thalweg_client::Coordinator::unconnected(
+            &connector,
+            &servers.join(","),
+            KeyType::Group,
+            group,
+            policy,
+        );
+        Self { plan, client }
     }
 
     /// Joins the next generation. Returns `None` if the join must be retried.
@@ -84,15 +93,10 @@ impl<'a> Coordinator<'a> {
         Ok(found.map(|(at, next)| (global(plan, &at), next)).collect())
     }
 
-    fn connect(&self) -> Result<Connection, LoadError> {
-        let find = |admin: &mut Admin| admin.coordinator(&self.group);
-        let found = self.brokers.with_admin(self.plan, find)?;
-        // A single broker is reached at the route's address, regardless of what it advertises.
-        let address = match self.brokers.addresses[..] {
-            [only] => only,
-            _ => found,
-        };
-        self.brokers.connect(address, response_timeout(self.plan))
+    /// Deletes the group. A refusal is no error, because an unused group expires.
+    pub fn delete(&mut self) -> Result<(), LoadError> {
+        let request = requests::delete_group(&self.group_id());
+        self.call(&request, 1, |_| 0).map(drop)
     }
 }
 
@@ -100,7 +104,7 @@ impl GroupCoordinator for Coordinator<'_> {
     type Error = LoadError;
 
     fn group_id(&self) -> GroupId {
-        GroupId(text(&self.group))
+        self.client.group_id()
     }
 
     /// Retries retriable errors for up to 60 s, and lost connections only in a replicated run.
@@ -110,58 +114,18 @@ impl GroupCoordinator for Coordinator<'_> {
         max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, LoadError> {
-        let plan = self.plan;
-        // Versions are fixed, not negotiated, so that every broker under test does the same work.
-        let (version, timeout) = match ApiKey::try_from(R::KEY) {
-            Ok(ApiKey::JoinGroup) => (4, JOIN_TIMEOUT),
-            Ok(ApiKey::SyncGroup) => (2, JOIN_TIMEOUT),
-            Ok(ApiKey::Heartbeat) => (2, response_timeout(plan)),
-            Ok(ApiKey::OffsetCommit) => (6, response_timeout(plan)),
-            Ok(ApiKey::OffsetFetch) => (5, response_timeout(plan)),
-            _ => (max_version, response_timeout(plan)),
+        // Every broker under test has these versions, so that all do the same work.
+        let version = match ApiKey::try_from(R::KEY) {
+            Ok(ApiKey::SyncGroup | ApiKey::Heartbeat) => 2,
+            Ok(ApiKey::OffsetCommit) => 6,
+            Ok(ApiKey::OffsetFetch) => 5,
+            _ => max_version,
         };
-        let attempt = || -> Result<R::Response, LoadError> {
-            let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
-            connection.set_timeout(timeout)?;
-            let reply = connection.call(request, version)?;
-            // After a retriable error, another broker may be the coordinator.
-            self.connection = (!is_retriable_code(code_of(&reply))).then_some(connection);
-            Ok(reply)
-        };
-        RETRY.run(attempt, |reply| match reply {
-            Ok(reply) => is_retriable_code(code_of(reply)),
-            Err(error) => plan.is_replicated() && error.is_retriable(),
-        })
+        Ok(self.client.call_unchecked(request, version, code_of)?)
     }
 
     fn check(code: i16, api: &'static str, _: &str) -> Result<(), LoadError> {
         check_code(api, code)
-    }
-}
-
-impl Admin {
-    /// Finds a group's coordinator, retrying while the broker creates the offsets topic.
-    pub(super) fn coordinator(&mut self, group: &str) -> Result<SocketAddr, LoadError> {
-        let lookup = RETRY.run(
-            || self.connection.find_coordinator(KeyType::Group, group, 2),
-            |it| matches!(it, Ok(Lookup::Rejected(code, _)) if is_retriable_code(*code)),
-        );
-        match lookup? {
-            Lookup::Found(address) => resolve(&self.connector, &address),
-            Lookup::Rejected(code, _) => Err(LoadError::Refused {
-                request: "FindCoordinator",
-                code,
-            }),
-        }
-    }
-
-    /// Deletes the given groups, which must be empty.
-    pub(super) fn delete_groups(&mut self, groups: &[String]) -> Result<(), LoadError> {
-        for group in groups {
-            let address = self.coordinator(group)?;
-            Admin::connect_as(address, &self.connector)?.call(&requests::delete_group(group), 1)?;
-        }
-        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use thalweg_client::ClientError;
+use thalweg_client::coordinator::CoordinatorError;
 use thalweg_wire::{ApiKey, ErrorCode, WireError};
 
 #[derive(Debug)]
@@ -119,6 +120,21 @@ impl From<ClientError> for LoadError {
             ClientError::Framing(what) => Self::Reply(what),
             ClientError::Security(why) => Self::Security(why),
             ClientError::Encode(error) | ClientError::Decode(error) => Self::Wire(error),
+        }
+    }
+}
+
+impl From<CoordinatorError> for LoadError {
+    fn from(error: CoordinatorError) -> Self {
+        match error.lookup_code {
+            Some(code) => Self::Refused {
+                request: "FindCoordinator",
+                code,
+            },
+            None => Self::Socket {
+                doing: "sending a request to the group's coordinator",
+                error: io::Error::other(error.failure.message),
+            },
         }
     }
 }

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use super::admin::{Admin, NO_LEADER, REQUEST_TIMEOUT, RETRY, resolve};
+use super::admin::{Admin, NO_LEADER, REQUEST_TIMEOUT, RETRY, leader_of, resolve};
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT, connection_config, into_data_socket};
 use super::{LoadError, Plan};
-use thalweg_client::{Connection, Connector, LATEST, Retry, Stream};
+use thalweg_client::{Connection, Connector, LATEST, Retry, Stream, by_leader};
 
 /// Maximum producers times partitions of a small run.
 const SMALL_RUN_STREAMS_MAX: u64 = 256;
@@ -113,8 +113,8 @@ impl Brokers {
         let topics = || partitions.iter().map(|it| numbering.topic_of(*it));
         let topics = topics().min().unwrap_or(0)..topics().max().unwrap_or(0) + 1;
         let mut admin = Admin::open(broker, &self.connector, LOOKUP_TIMEOUT)?;
-        let leaders = admin.leaders(plan, topics, |_| true)?;
-        let by_leader = leaders.by_leader(partitions);
+        let leaders = admin.leaders(plan, topics)?;
+        let by_leader = by_leader(partitions, |it| leader_of(plan, &leaders, it));
         if !by_leader.keys().all(|id| leaders.brokers.contains_key(id)) {
             return Err(NO_LEADER);
         }

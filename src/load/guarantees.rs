@@ -9,7 +9,7 @@ use super::admin::Admin;
 use super::{LoadError, Plan};
 use thalweg_client::admin::configs::number_of;
 use thalweg_client::admin::durability::{FLUSH_MESSAGES, FLUSH_MS};
-use thalweg_client::{Leaders, requests};
+use thalweg_client::{RoutingTable, requests};
 use thalweg_wire::messages::MetadataResponse;
 
 /// The newest version that Kafka 2.4 supports.
@@ -127,7 +127,7 @@ impl Admin {
         if let Some(existing) = replication_factor(&described) {
             return Ok(existing);
         }
-        if Leaders::of_topic(&described).has_one_endpoint() {
+        if RoutingTable::of(&described).has_one_endpoint() {
             return Ok(1);
         }
         let probe = Plan {

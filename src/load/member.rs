@@ -9,6 +9,7 @@ use super::LoadError;
 use super::consumer::{self, Assignment, ConsumerResult, MemberHandle, PartitionCursor};
 use super::consumer_group::ConsumerGroup;
 use super::coordinator::{Coordinator, Joined};
+use super::follow::response_timeout;
 use super::ledger::ReadHistory;
 use super::measure::{Phase, Side};
 use super::route::{GlobalPartition, named};
@@ -39,7 +40,12 @@ pub fn run_member(
     let mut member = Member {
         job: *job,
         group,
-        coordinator: Coordinator::new(job, &group.name),
+        coordinator: Coordinator::new(
+            job.plan,
+            &job.route.brokers,
+            &group.name,
+            response_timeout(job.plan),
+        ),
         identity: GroupMember::nobody(),
         number,
         starts,

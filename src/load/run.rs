@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::admin::Admin;
 use super::batch_pool::BatchPool;
 use super::consumer::PartitionCursor;
+use super::coordinator::Coordinator;
 use super::driver::{RunDriver, join_producers, start_producers};
 use super::encoding::Encoding;
 use super::follow::{Brokers, ends};
@@ -184,16 +185,14 @@ pub fn run_with(
     });
     // Clean up after a failure too, since the broker may be in production use.
     if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
-        let groups = ran.iter().flat_map(|it| &it.groups);
-        let groups: Vec<String> = groups.map(|it| it.name.clone()).collect();
+        let mut groups = ran.iter().flat_map(|it| &it.groups);
         // A broker with outdated metadata hides an existing topic from `check_topics`.
         let topics = &admin.created;
         // The first connection is closed if its broker is down, or the run outlasted its idle
         // timeout.
-        let deleted = brokers.with_admin(plan, |admin| {
-            admin.delete_named(topics)?;
-            admin.delete_groups(&groups)
-        });
+        let deleted = brokers.with_admin(plan, |admin| admin.delete_named(topics));
+        let delete = |group| Coordinator::new(plan, &brokers, group, RESPONSE_TIMEOUT).delete();
+        let deleted = deleted.and_then(|()| groups.try_for_each(|it| delete(&it.name)));
         // The report of an aborted run matters more than a failed cleanup.
         if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
             deleted?;

@@ -143,7 +143,7 @@ pub async fn add_hidden(
     }
     names.retain(|it| is_selected(it) && !topology.topics.contains_key(it));
     for names in Vec::from_iter(names.iter().map(|it| &**it)).chunks(NAMES_PER_REQUEST) {
-        let mut found = source.topology_of(names).await?.topics;
+        let mut found = source.topology_of(names).await?.table.topics;
         found.retain(|_, it| it.is_hidden() || !it.leaders.is_empty());
         topology.topics.extend(found);
     }

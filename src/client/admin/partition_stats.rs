@@ -8,9 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Partition, name_of};
-use crate::leaders::by_address;
 use crate::requests::{by_topic, topic_name};
-use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, requests, responses};
+use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, RoutingTable, requests, responses};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
@@ -65,7 +64,7 @@ impl LeaderClients {
         started: Instant,
     ) -> Self {
         let timeout = CONNECT_TIMEOUT + 2 * started.elapsed();
-        let mut led = by_address(metadata);
+        let mut led = RoutingTable::of(metadata).by_address();
         let mut leaders = Vec::new();
         for client in open.into_iter().filter(Client::is_open) {
             if let Some(partitions) = led.remove(client.address()) {

@@ -1,15 +1,13 @@
 //! The brokers, topics and leaders of one cluster.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, DerefMut, RangeInclusive};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::network::{Channel, Peer, Side};
 use super::tasks::{Context, check_code};
-use crate::leaders::addresses;
-use crate::metadata_request;
+use crate::{RoutingTable, metadata_request, requests};
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
@@ -29,13 +27,12 @@ pub struct Client<'a> {
     current: usize,
 }
 
-/// A cluster as one Metadata response describes it.
+/// The routing table of one Metadata response, with the cluster that it is from.
 #[derive(Clone, Debug)]
 pub struct Topology {
     pub side: Side,
     pub cluster_id: String,
-    pub brokers: BTreeMap<i32, String>,
-    pub topics: BTreeMap<Arc<str>, Topic>,
+    pub table: RoutingTable,
 }
 
 /// A partition and its leader, which is all that a request for it needs.
@@ -105,8 +102,7 @@ impl<'a> Client<'a> {
 
     /// Describes all topics that the user may see.
     pub async fn topology(&mut self) -> Result<Topology, Failure> {
-        self.describe(metadata_request([""; 0]).with_topics(None))
-            .await
+        self.describe(requests::all_topics()).await
     }
 
     /// Describes the brokers and these topics, without creating any.
@@ -138,12 +134,7 @@ impl<'a> Client<'a> {
     /// Adds the brokers to the addresses, because the bootstrap servers may be removed.
     fn remember_brokers(&mut self, topology: &Topology) {
         let current = self.addresses[self.current].clone();
-        self.addresses = self.context.net.bootstrap(self.side);
-        for address in topology.brokers.values() {
-            if !self.addresses.contains(address) {
-                self.addresses.push(address.clone());
-            }
-        }
+        self.addresses = topology.servers(self.context.net.bootstrap(self.side));
         let position = self.addresses.iter().position(|it| *it == current);
         self.current = position.unwrap_or(0);
     }
@@ -151,15 +142,10 @@ impl<'a> Client<'a> {
 
 impl Topology {
     fn of(side: Side, response: &MetadataResponse) -> Self {
-        let unknown = ErrorCode::UnknownTopicOrPartition.code();
-        let topics = response.topics.iter().filter(|it| it.error_code != unknown);
-        let topics =
-            topics.filter_map(|it| Some((it.name.as_ref()?.as_str().into(), Topic::of(it))));
         Self {
             side,
             cluster_id: response.cluster_id.as_deref().unwrap_or("").to_owned(),
-            brokers: addresses(response),
-            topics: topics.collect(),
+            table: RoutingTable::of(response),
         }
     }
 
@@ -236,6 +222,20 @@ impl Topology {
             true => Err(Failure::usage("--from and --to name the same cluster")),
             false => Ok(()),
         }
+    }
+}
+
+impl Deref for Topology {
+    type Target = RoutingTable;
+
+    fn deref(&self) -> &RoutingTable {
+        &self.table
+    }
+}
+
+impl DerefMut for Topology {
+    fn deref_mut(&mut self) -> &mut RoutingTable {
+        &mut self.table
     }
 }
 

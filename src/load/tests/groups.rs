@@ -99,3 +99,8 @@ fn a_group_catches_up_with_a_backlog_while_producers_continue() {
     assert!(!outcome.produced.latencies.is_empty(), "none during");
     assert_eq!(outcome.groups[0].read, verdict.acknowledged);
 }
+
+#[test]
+fn a_single_broker_coordinates_at_the_given_address_whatever_it_advertises() {
+    check_exactly_once(&outcome(Fault::WrongPort, 1, |_| {}));
+}

@@ -69,6 +69,8 @@ pub enum Fault {
     Loading,
     /// Moves leaderships like `Elect`, after this number of non-empty fetches.
     ElectAtFetch(u64),
+    /// Advertises port 0, to which no client can connect.
+    WrongPort,
     /// Rejects ListOffsets.
     NoEnds,
     /// Delays every fetch by this long.
@@ -266,7 +268,7 @@ fn response(
         Request::FindCoordinator(_) => {
             // The leader of partition 0 coordinates all groups.
             let mut world = locked();
-            let port = i32::from(world.ports[world.leader(0)]);
+            let port = world.fault.advertised_port(world.ports[world.leader(0)]);
             let code = world.loading_error(ApiKey::FindCoordinator);
             let host = StrBytes::from_static_str("127.0.0.1");
             let found = FindCoordinatorResponse::default().with_host(host);
@@ -352,7 +354,7 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
         MetadataResponseBroker::default()
             .with_node_id((id as i32).into())
             .with_host(StrBytes::from_static_str("127.0.0.1"))
-            .with_port(i32::from(*port))
+            .with_port(world.fault.advertised_port(*port))
     };
     let mut topics = Vec::new();
     for requested in request.topics.iter().flatten() {

@@ -1,17 +1,25 @@
-//! The API versions that the stub advertises.
+//! The API versions and the ports that the stub advertises.
 
 use super::stub::Fault;
 use thalweg_wire::messages::api_versions_response::ApiVersion;
 use thalweg_wire::{ApiKey, ApiSet};
 
 impl Fault {
-    /// Returns the API versions to advertise; empty except for `Older`.
+    pub fn advertised_port(self, port: u16) -> i32 {
+        if self == Self::WrongPort {
+            0
+        } else {
+            port.into()
+        }
+    }
+
+    /// Returns the API versions to advertise.
     pub fn offered(self) -> Vec<ApiVersion> {
+        let mut all = ApiSet::ENGINE.advertised();
         let Self::Older { produce, fetch } = self else {
-            return Vec::new();
+            return all;
         };
         // In the order of their keys: Produce is 0, Fetch 1.
-        let mut all = ApiSet::ENGINE.advertised();
         for (at, newest) in [produce, fetch].into_iter().enumerate() {
             all[at].max_version = newest;
         }

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use crate::Failure;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
-use thalweg_client::{Connector, Leaders, RetryPolicy, lock};
+use thalweg_client::{Connector, RetryPolicy, RoutingTable, lock};
 use thalweg_runtime::probe;
 use thalweg_wire::messages::MetadataResponse;
 
@@ -180,16 +180,16 @@ pub struct BusiestLeader {
 /// Returns the broker that leads the most partitions. Ties go to the controller, the worst case.
 pub fn busiest_leader(servers: &[String]) -> Result<BusiestLeader, Failure> {
     let metadata = fetch_metadata(&servers.join(","))?;
-    let leaders = Leaders::of_topic(&metadata);
-    let all: Vec<i32> = leaders.partitions.keys().copied().collect();
-    let led = leaders.by_leader(&all);
-    let found = led.into_iter().filter_map(|(broker, partitions)| {
-        Some(BusiestLeader {
-            server: leaders.brokers.get(&broker)?.clone(),
+    let table = RoutingTable::of(&metadata);
+    let controller = table.brokers.get(&metadata.controller_id.0);
+    let found = table
+        .by_address()
+        .into_iter()
+        .map(|(server, partitions)| BusiestLeader {
+            is_controller: Some(&server) == controller,
+            server,
             partitions: partitions.len(),
-            is_controller: broker == metadata.controller_id.0,
-        })
-    });
+        });
     let busiest = found.max_by_key(|one| (one.partitions, one.is_controller));
     busiest.ok_or_else(|| Failure::failed("no partition has a leader"))
 }

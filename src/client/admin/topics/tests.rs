@@ -25,6 +25,7 @@ fn metadata(port: u16, id: u128) -> MetadataResponse {
         .with_host(text("127.0.0.1"))
         .with_port(port.into());
     let topic = MetadataResponseTopic::default()
+        .with_name(Some(topic_name("t")))
         .with_topic_id(Uuid::from_u128(id))
         .with_partitions(vec![Default::default()]);
     MetadataResponse::default()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::TransactionInfo;
 use crate::Failure;
 use crate::admin::{Admin, Partition};
-use crate::leaders::by_address;
+use crate::leaders::RoutingTable;
 use crate::requests::{by_topic, topic_name};
 use thalweg_wire::messages::describe_producers_request::TopicRequest;
 use thalweg_wire::messages::{DescribeProducersRequest, DescribeProducersResponse, TopicName};
@@ -30,7 +30,7 @@ pub struct OpenTransaction {
 pub fn open(admin: &Admin) -> Result<BTreeSet<OpenTransaction>, Failure> {
     let metadata = admin.connect()?.metadata(None)?;
     let mut found = BTreeSet::new();
-    for (address, partitions) in by_address(&metadata) {
+    for (address, partitions) in RoutingTable::of(&metadata).by_address() {
         let mut client = admin.connector.connect_advertised(&address)?;
         if client.version_for::<DescribeProducersRequest>().is_err() {
             // Apache Kafka supports DescribeProducers since 2.8.
