@@ -21,6 +21,9 @@ use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOff
 use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use thalweg_wire::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{
@@ -28,7 +31,7 @@ use thalweg_wire::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
     DescribeUserScramCredentialsRequest, FetchRequest, GroupId, HeartbeatRequest,
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetFetchRequest, ProduceRequest, TopicName,
+    OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest, TopicName,
 };
 use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
 
@@ -173,6 +176,24 @@ pub fn commit<'a>(
         topic.with_partitions(partitions)
     });
     OffsetCommitRequest::default()
+        .with_group_id(group)
+        .with_topics(topics)
+}
+
+/// Builds a request that deletes committed offsets. The partitions of a topic must be adjacent.
+pub fn delete_offsets<'a>(
+    group: GroupId,
+    partitions: impl Iterator<Item = (&'a str, i32)>,
+) -> OffsetDeleteRequest {
+    let partitions = partitions.map(|(topic, index)| {
+        let partition = OffsetDeleteRequestPartition::default().with_partition_index(index);
+        (topic, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(name));
+        topic.with_partitions(partitions)
+    });
+    OffsetDeleteRequest::default()
         .with_group_id(group)
         .with_topics(topics)
 }

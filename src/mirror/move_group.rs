@@ -13,9 +13,7 @@ use crate::groups::{
 };
 use crate::network::{Network, Side, time_left};
 use crate::permissions;
-use crate::readiness::moves::{
-    check_no_leftovers, deleted_groups, further_on_target, is_only_copied,
-};
+use crate::readiness::moves::{check_no_leftovers, deleted_groups, further_on_target};
 use crate::routing::Client;
 use crate::selection::add_hidden;
 use crate::state::{self, Change, CopiedGroup, Key};
@@ -202,9 +200,9 @@ async fn advance(
         return Ok(None);
     };
     if offsets.is_empty() {
-        if !options.back && is_only_copied(situation, name) {
+        if !options.back && situation.state.is_only_copied(name) {
             let (_, present) = read_destination(&mut clusters.target, stopped).await?;
-            check_no_leftovers(situation, name, &present, &offsets)?;
+            check_no_leftovers(situation, name, stopped.is_share_group, &present, &offsets)?;
         }
         watch.skipped.insert(group);
         return Ok(None);
@@ -330,7 +328,7 @@ async fn switch(
     };
     let (group, mut present) = read_destination(to, stopped).await?;
     if !back {
-        check_no_leftovers(situation, name, &present, offsets)?;
+        check_no_leftovers(situation, name, stopped.is_share_group, &present, offsets)?;
     }
     let unstarted = unstarted_partitions(situation, &present, offsets);
     if stopped.is_share_group && !back && !unstarted.is_empty() {

@@ -38,6 +38,8 @@ pub enum Severity {
     Unknown,
     /// The operator must act.
     Lasting,
+    /// The target has an offset that the source has deleted. It lasts unless `run` deletes it.
+    Outdated,
     /// The copy differs from its source, and must be made again.
     Different,
 }
@@ -189,7 +191,7 @@ impl<'a> Readiness<'a> {
         }
     }
 
-    /// Repeats `assess` while requests fail, until `Timing::command` has passed.
+    /// Repeats `assess` while requests fail or offsets are outdated, for at most `Timing::command`.
     pub async fn assess_with_retries(
         &mut self,
         clusters: &mut Clusters<'_>,
@@ -203,8 +205,10 @@ impl<'a> Readiness<'a> {
             } else if let Ok(situation) = clusters.read(&[]).await {
                 self.assess(clusters, &situation, names).await;
             }
-            let unknown = self.found.obstacles().find(|it| it.1 == Severity::Unknown);
-            fail_with_all(unknown.map(|it| it.2))
+            let mut obstacles = self.found.obstacles();
+            let awaited =
+                obstacles.find(|it| matches!(it.1, Severity::Unknown | Severity::Outdated));
+            fail_with_all(awaited.map(|it| it.2))
         });
         // The last failure is among the findings.
         let _ = attempts.await;

@@ -125,7 +125,7 @@ async fn check_stopped(
         Some((_, Severity::Unknown | Severity::Uncopied, failure)) => {
             return Err(about(AWAIT_STOP, copy_of(failure)));
         }
-        Some((_, Severity::Lasting, failure)) => return Err(copy_of(failure)),
+        Some((_, Severity::Lasting | Severity::Outdated, failure)) => return Err(copy_of(failure)),
         Some((_, Severity::Traffic, _)) | None => {}
     }
     refuse("its copy is not stopped. To copy it again all the same, use `thalweg topic delete`")

@@ -221,6 +221,25 @@ def undescribed(case: Case) -> None:
     assert "topics may be hidden" in output and "to list all groups" in output, output
 
 
+def expired(case: Case) -> None:
+    """An offset that a group loses on the source is deleted on the target"""
+    case.source.create(case.topic, 2)
+    for partition in range(2):
+        case.source.write(case.topic, range(3), partition)
+    case.source.consume(case.group, case.topic, 6)
+    kept = {(case.topic, 1): 3}
+    with case.mirror.running():
+        eventually("the offsets are copied",
+                   lambda: case.target.committed(case.group) == {(case.topic, 0): 3, **kept})
+        line = case.kafka.program("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+                                  "--bootstrap-server", case.kafka.servers, "--delete-offsets",
+                                  "--group", case.group, "--topic", f"{case.topic}:0")
+        subprocess.run(line, check=True, timeout=TIMEOUT_S)
+        case.mirror.succeeds("verify")
+        assert case.target.committed(case.group) == kept
+        case.mirror.await_no_lag()
+
+
 def gaps(case: Case) -> None:
     """a compacted topic keeps the offsets of its records, and can be promoted"""
     # Kafka 2.4 dates a tombstone by its segment, which every round of compaction renews.
@@ -504,7 +523,7 @@ def standby(case: Case) -> None:
 
 #: The last one leaves Kafka dead.
 CASES = [cutover, growth, configs, gaps, tombstone, recreated, oversized, rate, metrics, backup,
-         back, shares, truncated, sources, standby]
+         back, shares, expired, truncated, sources, standby]
 OLD_CASES = [cutover, growth, configs, gaps, recreated, old_format, back, truncated, standby]
 KAFKA_3_CASES = [old_configs, hidden, undescribed]
 

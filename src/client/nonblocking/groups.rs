@@ -290,3 +290,21 @@ pub async fn commit(
     let response = context.call(&group.coordinator, 5..=8, request).await?;
     group.check(responses::commit_error(&response), "committing")
 }
+
+/// Deletes a consumer group's offsets in these partitions (KIP-496). The coordinator refuses that
+/// for a topic that a member subscribes to.
+pub async fn delete_offsets(
+    context: &Context<'_>,
+    group: &Group,
+    offsets: &Offsets,
+) -> Result<(), Failure> {
+    let partitions = offsets.keys().map(|(topic, index)| (&**topic, *index));
+    let request = requests::delete_offsets(group.id(), partitions);
+    let response = context.call(&group.coordinator, 0..=0, request).await?;
+    if response.error_code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(());
+    }
+    group.check(response.error_code, "deleting")?;
+    let codes = rows!(response.topics, name, |it| ()).map(|it| it.code);
+    group.check(first_error(codes), "deleting")
+}

@@ -15,6 +15,9 @@ use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
 pub use crate::leaders::Topic;
 
+/// Version 7 has leader epochs, and version 10 topic ids.
+const METADATA_VERSIONS: RangeInclusive<i16> = 7..=12;
+
 /// Sends requests that any broker of a cluster can answer. It keeps to one broker until that fails,
 /// so that consecutive responses come from the same metadata.
 #[derive(Clone)]
@@ -114,7 +117,9 @@ impl<'a> Client<'a> {
         let context = self.context.with_timeout(self.context.timing.metadata);
         let mut attempts_left = self.addresses.len().min(3);
         let response = loop {
-            let response = context.call(&self.peer()?, 7..=12, request.clone()).await;
+            let response = context
+                .call(&self.peer()?, METADATA_VERSIONS, request.clone())
+                .await;
             match response {
                 Ok(response) if !response.brokers.is_empty() => break response,
                 Err(failure) if !failure.is_retriable() => return Err(failure),
@@ -141,6 +146,17 @@ impl<'a> Client<'a> {
 }
 
 impl Topology {
+    /// Describes topics as this very broker knows them.
+    pub async fn read_from(
+        context: &Context<'_>,
+        peer: &Peer,
+        topics: impl IntoIterator<Item = &str>,
+    ) -> Result<Self, Failure> {
+        let request = metadata_request(topics);
+        let response = context.call(peer, METADATA_VERSIONS, request).await?;
+        Ok(Self::of(peer.side, &response))
+    }
+
     fn of(side: Side, response: &MetadataResponse) -> Self {
         Self {
             side,

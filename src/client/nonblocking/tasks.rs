@@ -327,8 +327,8 @@ fn needed_permissions(code: ErrorCode) -> Option<&'static str> {
              AlterConfigs and Delete, including _thalweg_mirror",
         ),
         ErrorCode::GroupAuthorizationFailed => Some(
-            "Describe on the source's groups and Read on the target's, and for share groups \
-             DescribeConfigs on the source and AlterConfigs on the target",
+            "Describe on the source's groups, Read and Delete on the target's, and for share \
+             groups DescribeConfigs on the source and AlterConfigs on the target",
         ),
         ErrorCode::ClusterAuthorizationFailed => Some(
             "Describe and DescribeConfigs on the cluster, and on the target also ClusterAction, \

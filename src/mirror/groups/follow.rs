@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::deletions::{Searched, Sides, copies_deletions, copy_deletions};
 use super::{
     Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups,
 };
@@ -41,6 +42,7 @@ pub struct GroupSync<'a> {
     state: State,
     /// The offsets that the target had at the end of a group's last round.
     copied: BTreeMap<String, Offsets>,
+    searched: Searched,
     /// The ids of the copies in the last round. One that was made again has no offsets.
     copies: BTreeSet<Uuid>,
     /// The target's coordinators, until a request to one fails.
@@ -72,7 +74,11 @@ fn capped(offsets: Offsets, limits: &Limits) -> Offsets {
 
 /// Returns whether consumers have used a group on the target, so that its offsets are theirs.
 /// `offsets` are those that it has there in the copied topics.
-fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&CopiedGroup>) -> bool {
+pub(super) fn is_used_on_target(
+    group: &Group,
+    offsets: &Offsets,
+    copied: Option<&CopiedGroup>,
+) -> bool {
     // A consumer without membership shows itself by the leader epoch of its commits.
     let has_own_commits = offsets.values().any(|it| it.leader_epoch >= 0);
     let has_traces = match copied {
@@ -130,6 +136,7 @@ impl<'a> GroupSync<'a> {
             target: Client::new(context, Side::Target),
             state: State::default(),
             copied: BTreeMap::new(),
+            searched: Searched::default(),
             coordinators: BTreeMap::new(),
             copies: BTreeSet::new(),
             unreached: BTreeMap::new(),
@@ -151,6 +158,9 @@ impl<'a> GroupSync<'a> {
         self.coordinators
             .retain(|name, _| listing.groups.contains_key(name));
         let earlier = std::mem::replace(&mut self.copies, limits.values().map(|it| it.0).collect());
+        if !self.copies.is_subset(&earlier) || self.rounds.is_multiple_of(RECHECK_ROUNDS) {
+            self.searched = Searched::default();
+        }
         for offsets in self.copied.values_mut() {
             offsets.retain(|(topic, _), _| {
                 limits.get(topic).is_some_and(|it| earlier.contains(&it.0))
@@ -200,8 +210,14 @@ impl<'a> GroupSync<'a> {
                 Ok(mut offsets) => {
                     let copied = offsets.iter_mut().filter(|it| limits.contains_key(&it.0.0));
                     let cleared = self.clear_foreign_epochs(group, copied, topology, read_at);
-                    let followed = self.follow(group, (offsets, limits), listed, deadline);
-                    followed.await.and(cleared)
+                    let needs_search = self.searched.observe(&group.name, &offsets);
+                    let mut followed = self
+                        .follow(group, (&offsets, limits), listed, deadline)
+                        .await;
+                    if needs_search && followed.is_ok() {
+                        followed = self.follow_deletions(group, &offsets, limits, listed).await;
+                    }
+                    followed.and(cleared)
                 }
                 Err(failure) => Err(failure),
             };
@@ -246,12 +262,12 @@ impl<'a> GroupSync<'a> {
     async fn follow(
         &mut self,
         source: &Group,
-        (offsets, limits): (Offsets, &Limits),
+        (offsets, limits): (&Offsets, &Limits),
         listed: &mut Listed,
         deadline: Ticks,
     ) -> Result<(), Failure> {
         let (context, name) = (self.target.context, &source.name);
-        let (wanted, moved) = self.split(source, &offsets, limits);
+        let (wanted, moved) = self.split(source, offsets, limits);
         let may_read_on = !moved.is_empty();
         // A share group needs its configs also before it has a start offset.
         let is_new_share_group = source.is_share_group && offsets.is_empty();
@@ -282,7 +298,7 @@ impl<'a> GroupSync<'a> {
             || source.has_members && further(&moved, &present).next().is_some();
         present.retain(|key, _| wanted.contains_key(key));
         let positions = wanted.keys().map(position);
-        if is_deleted || further(&present, &offsets).next().is_some() {
+        if is_deleted || further(&present, offsets).next().is_some() {
             // The group may have moved, or had a member, since this round began.
             self.update_state().await?;
             listed.remove(&group.coordinator);
@@ -293,13 +309,37 @@ impl<'a> GroupSync<'a> {
             false => self.claim(&group, &present, positions).await?,
         };
         if is_followed {
-            self.check_no_rewind(&group, &present, &offsets)?;
+            self.check_no_rewind(&group, &present, offsets)?;
             copy_share_configs(&context, source, &group).await?;
-            let changed = to_commit(&wanted, &present, &offsets);
-            commit_until(context, &group, &changed, deadline).await?;
+            let changed = to_commit(&wanted, &present, offsets);
+            if !changed.is_empty() {
+                commit(&until(context, deadline, name)?, &group, &changed).await?;
+            }
             self.copied.insert(name.clone(), wanted);
         }
         reads_on.then(|| reading_on(name)).map_or(Ok(()), Err)
+    }
+
+    async fn follow_deletions(
+        &mut self,
+        source: &Group,
+        offsets: &Offsets,
+        limits: &Limits,
+        listed: &mut Listed,
+    ) -> Result<(), Failure> {
+        if !copies_deletions(&self.state, &source.name, source.is_share_group) {
+            return Ok(());
+        }
+        let target = &self.find_on_target(source, listed).await?;
+        let group = Sides {
+            source,
+            target,
+            offsets,
+        };
+        if copy_deletions(&mut self.target, &mut self.state, group, limits).await? {
+            self.searched.insert(&source.name, offsets);
+        }
+        Ok(())
     }
 
     /// Returns the capped offsets that follow the source, and those in which the group has moved
@@ -454,20 +494,18 @@ fn to_commit(capped: &Offsets, present: &Offsets, source: &Offsets) -> Offsets {
     changed
 }
 
-/// Commits offsets, unless the request would be sent after `deadline`.
-async fn commit_until(
-    context: Context<'_>,
-    group: &Group,
-    offsets: &Offsets,
+/// Returns a context that sends no change of a group's offsets after `deadline`.
+pub(super) fn until<'a>(
+    context: Context<'a>,
     deadline: Ticks,
-) -> Result<(), Failure> {
+    group: &str,
+) -> Result<Context<'a>, Failure> {
     match time_left(context.now(), deadline) {
-        _ if offsets.is_empty() => Ok(()),
         Span(0) => Err(Failure::try_again(format!(
             "the offsets of the group {} were not copied in time",
-            Quoted(&group.name)
+            Quoted(group)
         ))),
-        timeout => commit(&context.with_timeout(timeout), group, offsets).await,
+        timeout => Ok(context.with_timeout(timeout)),
     }
 }
 

@@ -160,13 +160,20 @@ impl Readiness<'_> {
                 && !situation.has_copy(name)
                 && !situation.selected.requires(name)
         };
-        for (identity @ (group, _), offsets) in on_source {
+        for (identity @ (group, is_share_group), offsets) in on_source {
             let subject = format!("the group {}", Quoted(group));
             let mut present = on_target.get(identity).cloned().unwrap_or_default();
             present.retain(|key, _| names.contains(&key.0));
-            if let Err(failure) = check_no_leftovers(situation, group, &present, offsets) {
+            if let Err(failure) =
+                check_no_leftovers(situation, group, *is_share_group, &present, offsets)
+            {
+                let severity = if failure.is_retriable() {
+                    Severity::Outdated
+                } else {
+                    Severity::Different
+                };
                 self.found
-                    .add(About::Groups, Severity::Different, about(&subject, failure));
+                    .add(About::Groups, severity, about(&subject, failure));
             }
             let is_unmoved =
                 |name: &Arc<str>| names.contains(name) && !has_moved(situation, group, name);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::copies::Situation;
-use crate::groups::{ByGroup, Offsets};
+use crate::groups::{ByGroup, Offsets, copies_deletions};
 use crate::network::Side;
 use crate::tasks::some_of;
 use thalweg_base::Quoted;
@@ -48,16 +48,12 @@ pub fn check_mirrored(offsets: &Offsets, stays: impl Fn(&str) -> bool) -> Result
     }
 }
 
-/// Returns whether `run` has copied a group, and it has not moved in any topic.
-pub fn is_only_copied(situation: &Situation, group: &str) -> bool {
-    let state = &situation.state;
-    state.copied_groups.contains_key(group) && !state.moved_groups.contains_key(group)
-}
-
 /// Fails if `present` on the target has a copied offset that `offsets` on the source lack by now.
+/// The failure is retriable if `run` deletes that offset.
 pub fn check_no_leftovers(
     situation: &Situation,
     group: &str,
+    is_share_group: bool,
     present: &Offsets,
     offsets: &Offsets,
 ) -> Result<(), Failure> {
@@ -68,15 +64,24 @@ pub fn check_no_leftovers(
             && !situation.selected.excludes(topic)
     };
     // A group that has nothing left to move may have begun to read further topics on the target.
-    let is_due = is_only_copied(situation, group) || offsets.keys().any(|it| is_followed(&it.0));
+    let is_due =
+        situation.state.is_only_copied(group) || offsets.keys().any(|it| is_followed(&it.0));
     let mut missing = present.iter().filter(|it| !offsets.contains_key(it.0));
-    match missing.find(|(key, it)| is_due && it.leader_epoch < 0 && is_followed(&key.0)) {
-        Some(((topic, index), _)) => Err(Failure::failed(format!(
-            "only the target has an offset for it in {topic}:{index}, so it could skip records \
-             there; first delete it on the target with `thalweg group delete`"
-        ))),
-        None => Ok(()),
+    let leftover = missing.find(|(key, it)| is_due && it.leader_epoch < 0 && is_followed(&key.0));
+    let Some(((topic, index), _)) = leftover else {
+        return Ok(());
+    };
+    let finding = format!(
+        "only the target has an offset for it in {topic}:{index}, so it could skip records there"
+    );
+    let remedy = "delete the group on the target with `thalweg group delete`";
+    let is_promoted = situation.copy(topic)?.current_promotion().is_some();
+    if !is_promoted && copies_deletions(&situation.state, group, is_share_group) {
+        return Err(Failure::try_again(format!(
+            "{finding}; let `thalweg mirror run` delete that offset, or {remedy}"
+        )));
     }
+    Err(Failure::failed(format!("{finding}; first {remedy}")))
 }
 
 /// Names the copied groups that the source no longer lists. Groups expire in ordinary work, so
@@ -86,9 +91,13 @@ pub fn deleted_groups(
     on_target: &ByGroup,
     is_listed: impl Fn(&str) -> bool,
 ) -> Option<String> {
-    let deleted = on_target.iter().filter(|((group, _), present)| {
-        !is_listed(group) && check_no_leftovers(situation, group, present, &Offsets::new()).is_err()
-    });
+    let deleted = on_target
+        .iter()
+        .filter(|((group, is_share_group), present)| {
+            !is_listed(group)
+                && check_no_leftovers(situation, group, *is_share_group, present, &Offsets::new())
+                    .is_err()
+        });
     let names = some_of(deleted.map(|((group, _), _)| Quoted(group)));
     let warning = "the source no longer has these groups; delete them on the target, unless their \
                    consumers are to continue at the copied offsets";

@@ -243,6 +243,11 @@ impl State {
         }
     }
 
+    /// Returns whether `run` has copied a group, and it has not moved in any topic.
+    pub fn is_only_copied(&self, group: &str) -> bool {
+        self.copied_groups.contains_key(group) && !self.moved_groups.contains_key(group)
+    }
+
     /// Returns whether a group has moved in the copy with this id, and if so, whether exactly.
     pub fn has_moved(&self, group: &str, id: Uuid) -> Option<bool> {
         self.moved_groups.get(group)?.topics.get(&id).copied()

@@ -83,12 +83,31 @@ impl Run {
             }
             1 => Admin::new(shared, NEW).delete_records(ORDERS, 0, 0).await,
             2 => commit(&mut client, "ahead", (0, 1 << 40)).await,
-            3 => delete_offsets(&mut client, GROUPS[0], &[0]).await,
-            4 => delete_offsets(&mut client, GROUPS[0], &[0, 1]).await,
+            3 => self.expire_offsets(&[0]).await?,
+            4 => self.expire_offsets(&[0, 1]).await?,
             5 => Admin::new(shared, OLD).delete(TEMPORARY).await,
             _ => {}
         }
         self.operator.check_agreement().await;
         Some(())
+    }
+
+    /// Deletes offsets on the source, and waits until a copy that still follows has lost them too.
+    async fn expire_offsets(&self, partitions: &[i32]) -> Option<()> {
+        let shared = &self.shared;
+        delete_offsets(&mut Client::new(shared, OLD), GROUPS[0], partitions).await;
+        let is_copied = async {
+            while !self.operator.status(true).await.is_ok_and(|status| {
+                status
+                    .errors
+                    .iter()
+                    .all(|it| !it.contains("only the target has an offset"))
+            }) {
+                shared.sleep_up_to(500).await;
+            }
+        };
+        shared
+            .require("an expired offset needs the operator", is_copied)
+            .await
     }
 }

@@ -3,12 +3,10 @@
 use super::access;
 use super::admin::Admin;
 use super::checks::LOST;
-use super::client::Client;
 use super::consumers::{Member, consume_all, partitions_of};
 use super::ledger::{BRIEF, KEYS, ORDERS};
 use super::operator::Operator;
 use super::plan::Ending;
-use super::resets;
 use super::run::{GROUPS, Run};
 use super::world::{FAILBACK, NEW, OLD, Site, Task, World};
 use thalweg_base::Span;
@@ -168,9 +166,6 @@ async fn promote_or_follow_advice(
     let result = operator.promote(topics).await;
     if let Some(failure) = result.as_ref().err().filter(|it| !it.is_retriable()) {
         operator.attend().await;
-        if failure.message.contains("only the target has an offset") {
-            resets::delete(&mut Client::new(&operator.shared, operator.route.to)).await;
-        }
         // In a failback, the old source may have compacted more than its copy ever did.
         let keeps_all = |world: &mut World| {
             world

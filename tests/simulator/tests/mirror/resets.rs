@@ -6,12 +6,9 @@ use super::consumers::committed_offsets;
 use super::ledger::ORDERS;
 use super::world::{NEW, OLD, Shared, Task};
 use simulator::broker::groups::commit_of;
-use simulator::broker::{name, text};
-use thalweg_client::requests::delete_group;
-use thalweg_wire::messages::offset_delete_request::{
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use thalweg_wire::messages::{GroupId, OffsetDeleteRequest};
+use simulator::broker::text;
+use thalweg_client::requests;
+use thalweg_wire::messages::GroupId;
 
 pub const GROUP_RESET: &str = "admin: group reset";
 pub const GROUP_DELETED: &str = "admin: group deleted";
@@ -45,8 +42,8 @@ pub fn start(shared: &Shared) -> Task {
 }
 
 /// Deletes the group. The request may fail.
-pub async fn delete(client: &mut Client) {
-    let request = delete_group(GROUP);
+async fn delete(client: &mut Client) {
+    let request = requests::delete_group(GROUP);
     client
         .call_coordinator((0, GROUP), (&request, 2), |it| it.results[0].error_code)
         .await;
@@ -55,13 +52,10 @@ pub async fn delete(client: &mut Client) {
 
 /// Deletes a group's offsets in partitions of `ORDERS`. The request may fail.
 pub async fn delete_offsets(client: &mut Client, group: &str, partitions: &[i32]) {
-    let partition = |it: &i32| OffsetDeleteRequestPartition::default().with_partition_index(*it);
-    let topic = OffsetDeleteRequestTopic::default()
-        .with_name(name(ORDERS))
-        .with_partitions(partitions.iter().map(partition).collect());
-    let request = OffsetDeleteRequest::default()
-        .with_group_id(GroupId(text(group)))
-        .with_topics(vec![topic]);
+    let request = requests::delete_offsets(
+        GroupId(text(group)),
+        partitions.iter().map(|it| (ORDERS, *it)),
+    );
     client
         .call_coordinator((0, group), (&request, 0), |it| it.error_code)
         .await;
@@ -80,11 +74,12 @@ pub async fn commit(client: &mut Client, group: &str, position: (i32, i64)) {
         .await;
 }
 
-/// Fails unless the target has the source's offsets. A deletion is not copied.
+/// Fails unless the target has the source's offsets. A group without any may be deleted, which is
+/// not copied.
 pub async fn compare(shared: &Shared) -> Result<(), String> {
     let read = async |site| committed_offsets(&mut Client::new(shared, site), GROUP).await;
     match read(OLD).await.zip(read(NEW).await) {
-        Some((old, new)) if (0..2).all(|it| old[it] == new[it] || old[it] < 0) => Ok(()),
+        Some((old, new)) if old == new || old == [-1, -1] => Ok(()),
         found => Err(format!("{GROUP} is at {found:?}")),
     }
 }

@@ -2,53 +2,9 @@
 
 use super::super::ledger::UNCLEAN;
 use super::super::operator::TIMING;
-use super::super::resets;
 use super::groups::GROUP;
 use super::*;
 use thalweg_base::failure::FAILED;
-use thalweg_mirror::MoveOptions;
-
-#[test]
-fn offsets_that_the_source_has_deleted_fail_every_command_until_the_target_deletes_them() {
-    const TEXT: &str = "only the target has an offset for it in orders:0";
-    for partitions in [&[0][..], &[0, 1]] {
-        script(async |it| {
-            // This offset keeps the group in existence, and is not copied.
-            it.admin(OLD).create(OTHER, 1, &[]).await;
-            if partitions.len() == 2 {
-                it.commit(OLD, GROUP, (OTHER, 0)).await;
-            }
-            it.write(OLD, ORDERS, 3).await;
-            for position in [(0, 2), (1, 0)] {
-                resets::commit(&mut it.client(OLD), GROUP, position).await;
-            }
-            assert_eq!(it.try_copy(&it.operator.excluding(OTHER)).await, Ok(()));
-
-            resets::delete_offsets(&mut it.client(OLD), GROUP, partitions).await;
-
-            let moved = it.operator.move_with(MoveOptions::default()).await;
-            check_fails(moved, FAILED, TEXT);
-            it.check_all_refuse(TEXT).await;
-            it.delete_group(NEW).await;
-            assert_eq!(it.try_copy(&it.operator.excluding(OTHER)).await, Ok(()));
-            assert_eq!(it.operator.check_agreement().await, None);
-            assert_eq!(it.offset(NEW).await, -1);
-        });
-    }
-}
-
-#[test]
-fn a_named_group_that_has_lost_all_offsets_on_the_source_does_not_move() {
-    script(async |it| {
-        it.commit(OLD, GROUP, (ORDERS, 2)).await;
-        it.copy_orders().await;
-
-        resets::delete_offsets(&mut it.client(OLD), GROUP, &[0]).await;
-
-        it.check_not_moved(FAILED, "only the target has an offset")
-            .await;
-    });
-}
 
 #[test]
 fn a_copied_group_that_the_source_has_deleted_is_named_and_holds_up_nothing() {

@@ -5,10 +5,11 @@
 //! `group_changes` resets and deletions of groups, `promotion` both kinds of `promote`, `way_back`
 //! `reverse` and `run --back`, and `limits` rates, sizes and timeouts. `obstacles` has what all
 //! commands refuse, `retention` what a promotion deletes, `selections` which topics a move is
-//! about, and `sources` other brokers.
+//! about, `expired_offsets` the offsets that a group loses, and `sources` other brokers.
 
 mod cleanup;
 mod copy;
+mod expired_offsets;
 mod gaps;
 mod group_changes;
 mod groups;
