@@ -41,7 +41,8 @@ class ApiServer:
                  poll_s=1)
         self.start("kube-controller-manager", f"--kubeconfig={folder}/kubeconfig",
                    "--secure-port=0", "--leader-elect=false",
-                   "--controllers=statefulset,serviceaccount,pvc-protection")
+                   "--controllers=statefulset,serviceaccount,pvc-protection,"
+                   "garbagecollector,disruption")
         self.must("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 
     def write_credentials(self) -> None:

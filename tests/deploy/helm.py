@@ -16,7 +16,7 @@ from confluent_kafka.admin import AdminClient, PartitionMetadata
 from containers import Engine
 from harness import wait_for
 from helm_release import MACHINE_ADDRESS, Release
-from helm_values import NODE_PORTS, check_values
+from helm_values import NODE_PORTS, check_upgrades, check_values
 from workload import TOPIC, Workload
 
 ZONES = {1: "zone-a", 2: "zone-b", 3: "zone-c", 4: "zone-a"}
@@ -53,8 +53,9 @@ def prepare(api: ApiServer) -> dict[str, str]:
         subprocess.run(command.split(), cwd=api.folder, check=True, capture_output=True)
     files = {name: (api.folder / name).read_text() for name in ("tls.crt", "tls.key", "ca.crt")}
     api.create("Secret", "certificate", type="kubernetes.io/tls", stringData=files)
-    password = secrets.token_hex(16)
-    api.create("Secret", "users", stringData={"users.properties": f"admin={password}\n"})
+    password = secrets.token_hex(16) + " $\"'#=:,\\!"
+    users = f"other=unused\r\nadmin = {password}\r\n".replace("\\", "\\\\")
+    api.create("Secret", "users", stringData={"users.properties": users})
     return {"security.protocol": "SASL_SSL", "ssl.ca.location": str(api.folder / "ca.crt"),
             "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": password}
 
@@ -85,6 +86,7 @@ def grow_and_shrink(release: Release) -> None:
     del client
     release.thalweg("cluster status --wait 50s")
     release.replace_pod(1, loses_volume=True)
+    assert "To start over" in release.pods[1].log.read_text()
     check_records(release)
     print("one node has grown to three, and has rejoined them with an empty volume")
 
@@ -121,6 +123,8 @@ def check_policies(release: Release) -> None:
     labels = monitor["spec"]["selector"]["matchLabels"]
     assert labels.items() <= service["metadata"]["labels"].items()
     [endpoint] = monitor["spec"]["endpoints"]
+    assert endpoint["relabelings"] == [
+        {"action": "replace", "targetLabel": "job", "replacement": "thalweg/default/many"}]
     [port] = [it["targetPort"] for it in service["spec"]["ports"] if it["name"] == endpoint["port"]]
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     url = f"http://{release.pods[1].address}:{port}{endpoint['path']}"
@@ -153,7 +157,7 @@ def scale_down(release: Release, node: int) -> None:
     api.refuses(release.upgrade_command(fewer), "adding the node to removedNodes")
     release.scale(confirmed)
     api.refuses(release.upgrade_command(f"--set nodes={node} --set-json removedNodes=[]"),
-                f"kubectl delete pvc data-many-{node}")
+                f"kubectl -n default delete pvc data-many-{node}")
     api.must(f"kubectl delete pvc data-many-{node}")
 
 
@@ -196,11 +200,15 @@ def run_secured(release: Release, login: dict[str, str]) -> None:
 
 def replace_listed_node(release: Release) -> None:
     """A node that formed the cluster is removed, and a new one joins under its id."""
+    refusal = release.pods[1].execute(["thalweg", "cluster", "remove-node", "3"]).stderr
     for topic in TOPIC, "__consumer_offsets":
+        assert topic in refusal and "topic replicate" in refusal, refusal
         release.thalweg(f"topic replicate {topic} --replicas 2")
     release.thalweg("produce kept", RECORDS)
     scale_down(release, 3)
     release.scale("--set nodes=3 --set-json removedNodes=[]")
+    for topic in release.thalweg("topic list").split():
+        release.thalweg(f"topic replicate {topic}")
     release.thalweg("cluster status --wait 50s")
     release.replace_pod(1)
     check_records(release)
@@ -211,6 +219,7 @@ def main(programs: str, thalweg: str, folder: str) -> None:
     engine = Engine(thalweg, folder)
     api = ApiServer(Path(programs), engine.folder)
     check_values(api)
+    check_upgrades(api)
     api.must("kubectl apply --dry-run=server --validate=strict -f tuning/kubernetes.yaml")
     login = prepare(api)
     grow_and_shrink(Release(api, engine, "one"))

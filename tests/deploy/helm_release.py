@@ -45,7 +45,7 @@ class Release(StatefulSet):
 
     def uninstall(self) -> None:
         self.api.must(f"helm uninstall {self.name}")
-        # There is no garbage collector that would delete the pods.
+        # There is no kubelet that would finish the deletion of the pods.
         self.api.must(f"kubectl delete pods --force -l app.kubernetes.io/instance={self.name}")
         for ordinal in list(self.pods):
             self.delete(ordinal)

@@ -1,6 +1,7 @@
 """Checks the chart's handling of values, for which no broker has to run."""
 
 from api_server import CHART, ApiServer, Object
+from harness import wait_for
 
 OUTSIDE = {"enabled": True, "allowInsecure": True}
 NODE_PORTS = OUTSIDE | {"type": "NodePort"}
@@ -15,6 +16,12 @@ REFUSED: list[tuple[Object, str]] = [
     ({"config": {"num.partitions": "1\nnode.id=7"}}, "/config/num.partitions"),
     ({"config": {"data-dir": "/other"}}, "data-dir is managed by the chart"),
     ({"config": {"default.replication.factor": 4}}, "greater than nodes"),
+    ({"config": {"log": {"retention": {"ms": 1}}}}, "escape its dots"),
+    ({"config": {"log.flush.interval.messages": 2**63 - 1}}, "Put it in quotes"),
+    ({"image": {"repository": "registry.test/thalweg:7"}}, "Move that to image.tag"),
+    ({"image": {"tag": "sha256:abcd"}}, "TAG@sha256:DIGEST"),
+    ({"auth": {"secret": "a"}, "config": {"sasl.enabled.mechanisms": "PLAIN"}}, "SCRAM-SHA-512"),
+    ({"tls": {"secret": "a"}, "config": {"ssl.client.auth": "required"}}, "has no certificate"),
     ({"initialNodes": 4}, "initialNodes is greater than nodes"),
     ({"removedNodes": [2]}, "Only the highest nodes"),
     ({"external": {"enabled": True}, "tls": {"secret": "a"}}, "needs tls.secret and auth.secret"),
@@ -34,7 +41,9 @@ OTHER: Object = {
     "networkPolicy": {"enabled": False}, "disruptionBudget": {"enabled": False},
     "onePodPerMachine": False, "nodeSelector": {"disk": "nvme"}, "priorityClassName": "high",
     "tolerations": [{"key": "brokers", "operator": "Exists"}], "podAnnotations": {"team": "logs"},
-    "clusterDomain": "inner.test"}
+    "clusterDomain": "inner.test", "enabled": True, "tls": {"secret": "a"},
+    "config": {"log.flush.interval.messages": str(2**63 - 1), "log.retention.bytes": 2**50,
+               "ssl.client.auth": "required", "listener.name.internal.ssl.client.auth": "none"}}
 
 
 def check_values(api: ApiServer) -> None:
@@ -53,8 +62,68 @@ def check_values(api: ApiServer) -> None:
     api.must(f"kubectl apply --dry-run=server --validate=strict -f {file}")
     for text in ("registry.test:5000/thalweg:7", 'name: "login"', 'secretName: "mine"', "port: 443",
                  'initialNodes: "3"', 'storageClassName: "fast"', '["10.0.0.0/8"]', "team: logs",
-                 '{"disk":"nvme"}', '"high"', '"brokers"', "other-3.other.default.svc.inner.test"):
+                 '{"disk":"nvme"}', '"high"', '"brokers"', "other-3.other.default.svc.inner.test",
+                 f"messages={2**63 - 1}\n", f"bytes={2**50}\n"):
         assert text in rendered, text
     for text in "kind: Secret", "NetworkPolicy", "PodDisruptionBudget", "podAntiAffinity":
         assert text not in rendered, text
+    apply_rendered(api)
     print("the chart passes the linter, and refuses bad values")
+
+
+def apply_rendered(api: ApiServer) -> None:
+    """The objects are in the namespace of their host names, and the peer secret cannot change."""
+    template = f"helm template rendered {CHART} -n rendered --kube-version 1.31.0 --values -"
+    file = api.folder / "rendered.yaml"
+    api.create("Namespace", "rendered")
+    file.write_text(api.must(template, {"external": OUTSIDE | {"host": "b{node}.test"}}))
+    namespaces = api.must(f"kubectl apply -f {file} -o jsonpath={{.items[*].metadata.namespace}}")
+    assert set(namespaces.split()) == {"rendered"}, namespaces
+    file.write_text(api.must(template))
+    api.refuses(f"kubectl apply -f {file}", "field is immutable")
+
+
+def check_upgrades(api: ApiServer) -> None:
+    """Corrects the values of a release whose pods never start."""
+    def get(kinds: str, path: str) -> list[str]:
+        return api.must(f"kubectl -n trial get {kinds} -o jsonpath={{{path}}}").split()
+
+    install = f"helm install trial {CHART} -n trial"
+    upgrade = f"helm upgrade trial {CHART} -n trial --reuse-values"
+    selector = "-l app.kubernetes.io/name=thalweg,app.kubernetes.io/instance=trial"
+    api.create("Namespace", "trial")
+    api.create("Secret", "users", metadata={"namespace": "trial"},
+               stringData={"users.properties": "#admin=a\nadmin2=admin \n"})
+    api.refuses(f"{install} --set auth.secret=users", "a line admin=PASSWORD")
+    assert selector in api.must(f"{install} --set nodes=2")
+    api.must(f"{upgrade} --set resources.limits.cpu=null")
+    api.refuses(f"{upgrade} --set nodes=3 --set resources.limits.memory=1Gi", "memory limit")
+    api.must(f"{upgrade} --set image.tag=right")
+    assert get("statefulset trial", "..limits") == ['{"memory":"4Gi"}']
+    wait_for("the update begins", lambda: "thalweg:right" in get("pods", "..image"), poll_s=0.5)
+    api.must(f"kubectl -n trial delete pods {selector}")
+    wait_for("new pods", lambda: get("pods", "..image") == ["thalweg:right"] * 2, poll_s=0.5)
+
+    pods = get("pods", ".items[*].metadata.uid")
+    orphan = "kubectl -n trial delete statefulset trial --cascade=orphan"
+    api.refuses(f"{upgrade} --set storage.size=1Ti", orphan)
+    api.must(orphan)
+    api.must(f"{upgrade} --set storage.size=1Ti --set nodes=3")
+    wait_for("a larger volume", lambda: get("pvc", "..storage") == ["100Gi", "100Gi", "1Ti"],
+             poll_s=0.5)
+    assert get("pods", ".items[*].metadata.uid")[:2] == pods
+
+    api.refuses(f"{upgrade} --set nodes=1", "kubectl -n trial exec trial-1")
+    api.must("helm uninstall trial -n trial")
+    api.refuses(f"{install} --set nodes=1", "To start over")
+    api.must(f"kubectl -n trial delete pvc {selector}")
+    api.must(f"{install} --set nodes=1")
+    print("failed installations and upgrades can be corrected")
+
+    # A pending pod can always be evicted, so this one runs without being ready.
+    wait_for("one pod", lambda: get("pods", ".items[*].metadata.name") == ["trial-1"], poll_s=0.5)
+    api.must('kubectl -n trial patch pod trial-1 --subresource status '
+             '-p {"status":{"phase":"Running"}}')
+    api.must("kubectl create --raw /api/v1/namespaces/trial/pods/trial-1/eviction -f -",
+             {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "trial-1"}})
+    print("a single node that is not ready can be evicted")

@@ -7,6 +7,11 @@
 # Gained   nothing in speed. `tests/run helm` installs the chart on an API server, and replays its
 #          pods in namespaces. No pod was run under Kubernetes.
 
+# To start over with other nodes or storage, if the first start has failed. THIS DELETES ALL DATA:
+#   1. helm uninstall NAME
+#   2. kubectl delete pvc -l app.kubernetes.io/name=thalweg,app.kubernetes.io/instance=NAME
+#   3. Install again. If you set initialNodes, make it equal to nodes.
+
 # No image is published. Build tuning/Dockerfile, and push it to your registry.
 image:
   repository: thalweg
@@ -19,7 +24,7 @@ image:
 # The number of nodes. The pod NAME-N is node N, counted from 1. Two nodes tolerate no failure.
 #
 # To scale up, raise the number. No running pod restarts. After growing from one or two nodes, run
-# `thalweg topic replicate TOPIC` for each existing topic.
+# `thalweg topic replicate TOPIC` for each topic of `thalweg topic list`.
 #
 # To scale down, for example from 4 to 3:
 #   1. kubectl exec NAME-1 -- thalweg cluster remove-node 4
@@ -27,17 +32,20 @@ image:
 #   3. kubectl delete pvc data-NAME-4
 # Step 1 refuses if a topic, such as __consumer_offsets, has more replicas than nodes will remain.
 # Lower their number with `thalweg topic replicate TOPIC --replicas N`.
-# `kubectl scale` and `helm rollback` bypass the chart's checks, so never resize with them.
+# `kubectl scale` and `helm rollback` bypass the chart's checks, so never resize with them. Do not
+# scale up with --atomic or --rollback-on-failure either: a new pod is not ready while replicas
+# move, and a rollback after Helm's timeout would stop a node that has records.
 nodes: 3
 
 # Confirms that `cluster remove-node` has finished for these nodes, because the chart cannot tell a
-# removed node from one that is down. Empty the list before you scale up again.
+# removed node from one that is down. To scale up again, add --set-json 'removedNodes=[]'.
 removedNodes: []
 
-# Only for tools that render the chart without access to the cluster, such as `helm template` and
+# Required by tools that render the chart without access to the cluster, such as `helm template` and
 # Argo CD. With them, set peerSecret too, and note that scaling down is not checked. This is the
-# number of nodes that formed the cluster, which later nodes join. Never raise it, and lower it
-# only with `nodes`. With 0, Helm remembers the number in the ConfigMap NAME-cluster.
+# number of nodes that formed the cluster, which later nodes join, so in a new cluster it equals
+# `nodes`. Never raise it, and lower it only with `nodes`. With 0, Helm remembers the number in the
+# ConfigMap NAME-cluster.
 initialNodes: 0
 
 # The threads of each broker. Request as many CPUs.
@@ -52,8 +60,8 @@ resources:
     cpu: 2
     memory: 4Gi
 
-# Each node's volume. Kubernetes does not let an upgrade change these values, so enlarge a volume by
-# editing its claim, data-NAME-N.
+# Each node's volume. Enlarge a volume by editing its claim, data-NAME-N. To change these values for
+# new volumes, run `kubectl delete statefulset NAME --cascade=orphan` before the upgrade.
 storage:
   size: 100Gi
   # Empty means the default storage class.
@@ -70,10 +78,12 @@ racks:
   fromZones: false
 
 # A Secret whose key `secret` authenticates the nodes to each other and encrypts their links.
-# If this is empty, the chart creates NAME-peers once, and keeps it in upgrades.
+# If this is empty, the chart creates NAME-peers once, and keeps it in upgrades. To make your own:
+#   openssl rand -hex 32 | kubectl create secret generic SECRET --from-file=secret=/dev/stdin
 peerSecret: ""
 
-# Choose TLS and logins before you install. A rolling update cannot turn them on or off.
+# A rolling update cannot turn TLS or logins on or off. To do so later, uninstall the chart, which
+# keeps the data, and install it again.
 tls:
   # A Secret with tls.crt, tls.key and ca.crt in PEM, as cert-manager writes it. The certificate
   # must name *.NAME.NAMESPACE.svc.cluster.local, the name with which clients bootstrap, and the
@@ -83,7 +93,8 @@ tls:
 auth:
   # A Secret whose key users.properties has a line USER=PASSWORD for each user. Clients must then
   # log in with SCRAM, or with PLAIN over TLS, and are denied whatever no ACL allows. The cluster
-  # stores these users once; later ones come from `thalweg user add`.
+  # stores these users once; later ones come from `thalweg user add`. Write each backslash in a
+  # password twice.
   secret: ""
   # The super user, who must be in that file. The startup probe and `kubectl exec NAME-1 -- thalweg`
   # log in as this user, so update the Secret whenever you change this user's password.
@@ -117,10 +128,12 @@ networkPolicy:
     - podSelector:
         matchLabels:
           thalweg-client: "true"
-  # Who may read the metrics on port 9644, which need no login.
+  # Who may read the metrics on port 9644, which need no login. For example:
+  #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
   metricsFrom: []
 
-# Lets the draining of machines evict only one pod at a time.
+# Lets the draining of machines evict only one pod at a time. A cluster of one or two nodes may be
+# unavailable meanwhile.
 disruptionBudget:
   enabled: true
 

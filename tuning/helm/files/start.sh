@@ -10,6 +10,8 @@ else
         set -- "$@" "--join=${POD%-*}-1.$DOMAIN:9192"
     elif [ "$NODES" -gt 1 ] && [ ! -e /data/manifest.toml ]; then
         # The first node of a grown cluster has lost its volume, and must not form a second cluster.
+        echo "Node 1 has no data, so it joins node 2. If this cluster has never started, see" \
+            '"To start over" in values.yaml.' >&2
         set -- "$@" "--join=${POD%-*}-2.$DOMAIN:9192"
     fi
 fi

@@ -6,6 +6,13 @@
       "have at most 45 lower-case letters, digits and hyphens.") }}
 {{- end }}
 
+{{- if regexMatch ":[^/]*$" .Values.image.repository }}
+  {{- fail "image.repository ends with a tag. Move that to image.tag." }}
+{{- end }}
+{{- if regexMatch "^[^@]*:" .Values.image.tag }}
+  {{- fail "image.tag must be a tag, or TAG@sha256:DIGEST." }}
+{{- end }}
+
 {{- if gt (int .Values.initialNodes) $nodes }}
   {{- fail "initialNodes is greater than nodes, so the first start would never finish." }}
 {{- end }}
@@ -30,7 +37,16 @@
     "peerSecret" "peer\\.secret\\.file"
     "tls" "ssl\\.(certificate|key|keystore)\\.location"
     "auth" "sasl\\.initial\\.users\\.file|super\\.users" }}
-{{- range $key, $_ := .Values.config }}
+{{- range $key, $setting := .Values.config }}
+  {{- if kindIs "map" $setting }}
+    {{- fail (cat "config:" $key "has nested keys. Write each key in full, and with --set, escape"
+        `its dots: --set 'config.log\.retention\.ms=3d'.`) }}
+  {{- end }}
+  {{- /* A number from --set is exact at first, but becomes a float with --reuse-values. */}}
+  {{- if and (not (kindIs "string" $setting)) (ge (float64 $setting) 9007199254740992.0) }}
+    {{- fail (cat "config: Helm would round the value of" $key "because it is so large. Put it in"
+        "quotes, or use --set-string.") }}
+  {{- end }}
   {{- range $value, $pattern := $reserved }}
     {{- if regexMatch (printf "^(%s)$" $pattern) (replace "-" "." $key) }}
       {{- fail (cat "config:" $key "is managed by the chart. See" $value "in values.yaml.") }}
@@ -39,6 +55,33 @@
 {{- end }}
 {{- if gt (int (get .Values.config "default.replication.factor")) $nodes }}
   {{- fail "config: default.replication.factor is greater than nodes, so topics would fail." }}
+{{- end }}
+
+{{- /* The startup probe is a client of the listener INTERNAL. */}}
+{{- $internal := dict }}
+{{- range $key := list "sasl.enabled.mechanisms" "ssl.client.auth" }}
+  {{- $own := get $.Values.config (print "listener.name.internal." $key) }}
+  {{- $_ := $own | default (get $.Values.config $key) | toString | upper | set $internal $key }}
+{{- end }}
+{{- if .Values.auth.secret }}
+  {{- $mechanisms := get $internal "sasl.enabled.mechanisms" }}
+  {{- if and $mechanisms (not (contains "SCRAM-SHA-512" $mechanisms)) }}
+    {{- fail "config: sasl.enabled.mechanisms needs SCRAM-SHA-512 for the startup probe." }}
+  {{- end }}
+{{- else if and .Values.tls.secret (eq (get $internal "ssl.client.auth") "REQUIRED") }}
+  {{- fail (cat "config: ssl.client.auth would refuse the startup probe, which has no certificate."
+      "For clients outside, set listener.name.external.ssl.client.auth.") }}
+{{- end }}
+
+{{- /* The first start stores the users, so correcting the Secret afterwards would not help. */}}
+{{- if and .Release.IsInstall .Values.auth.secret }}
+  {{- with lookup "v1" "Secret" .Release.Namespace .Values.auth.secret }}
+    {{- $line := printf `(^|[\r\n\x{FEFF}])\s*%s[=:\s]` (regexQuoteMeta $.Values.auth.admin) }}
+    {{- if not (dig "data" "users.properties" "" . | b64dec | regexMatch $line) }}
+      {{- fail (cat "The Secret" .metadata.name "needs the key users.properties with a line"
+          (printf "%s=PASSWORD" $.Values.auth.admin) "for the user of auth.admin.") }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- if and .Values.racks.fromZones (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version) }}
@@ -71,6 +114,6 @@
   {{- end }}
   {{- if not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1") }}
     {{- fail (cat "serviceMonitor.enabled needs the Prometheus Operator, but the cluster has no API"
-        "monitoring.coreos.com/v1.") }}
+        "monitoring.coreos.com/v1. With 'helm template', name that API in --api-versions.") }}
   {{- end }}
 {{- end }}

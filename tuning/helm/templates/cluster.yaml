@@ -21,6 +21,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ .Release.Name }}-cluster
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep

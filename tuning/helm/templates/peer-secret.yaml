@@ -9,9 +9,13 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
+# Without access to the cluster, each rendering has another secret, with which a restarted pod could
+# not reach the others. If Kubernetes refuses to change this Secret, set peerSecret to a copy of it.
+immutable: true
 data:
   secret: {{ $stored | default (randAlphaNum 48 | b64enc) | quote }}
 {{- end }}

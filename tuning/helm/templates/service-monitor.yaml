@@ -3,6 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ .Release.Name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   {{- $labels := include "thalweg.labels" . | fromYaml }}
   labels: {{- merge $labels .Values.serviceMonitor.labels | toYaml | nindent 4 }}
 spec:
@@ -12,4 +13,9 @@ spec:
     - port: metrics
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval }}
+      # The rules of `thalweg metrics rules` need one job per cluster, with "thalweg" in its name.
+      relabelings:
+        - action: replace
+          targetLabel: job
+          replacement: thalweg/{{ .Release.Namespace }}/{{ .Release.Name }}
 {{- end }}

@@ -2,6 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
 spec:
   clusterIP: None
@@ -22,6 +23,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $.Release.Name }}-{{ $node }}-external
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" $ | nindent 4 }}
   {{- with $external.annotations }}
   annotations:

@@ -3,6 +3,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
 spec:
   serviceName: {{ .Release.Name | quote }}
@@ -119,7 +120,18 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources:
+            {{- range $kind, $quantities := .Values.resources }}
+            {{- if $quantities }}
+            {{ $kind }}:
+              {{- range $name, $quantity := $quantities }}
+              {{- /* Kubernetes would read a null as 0. */}}
+              {{- if not (kindIs "invalid" $quantity) }}
+              {{ $name }}: {{ toJson $quantity }}
+              {{- end }}
+              {{- end }}
+            {{- end }}
+            {{- end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

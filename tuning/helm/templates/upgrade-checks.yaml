@@ -1,5 +1,7 @@
 {{- /* Refuses changes that would harm an existing cluster. This file renders no object. */}}
 {{- $name := .Release.Name }}
+{{- $namespace := .Release.Namespace }}
+{{- $kubectl := printf "kubectl -n %s" $namespace }}
 {{- $nodes := int .Values.nodes }}
 {{- $previous := include "thalweg.previous" . | fromJson }}
 
@@ -10,29 +12,33 @@
 
 {{- if $previous }}
   {{- $before := int $previous.nodes }}
+  {{- $startOver := "If the cluster has never started, see \"To start over\" in values.yaml." }}
 
   {{- range $node := untilStep $before $nodes -1 }}
-    {{- $command := printf "'kubectl exec %s-1 -- thalweg cluster remove-node %d'" $name $node }}
+    {{- $command := printf "'%s exec %s-1 -- thalweg cluster remove-node %d'"
+        $kubectl $name $node }}
     {{- /* A removed node exits, so a pod that is ready is still a member. */}}
-    {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $node) }}
+    {{- $pod := lookup "v1" "Pod" $namespace (printf "%s-%d" $name $node) }}
     {{- range dig "status" "conditions" list $pod }}
       {{- if and (eq .type "Ready") (eq .status "True") }}
         {{- fail (cat "Node" $node "is still a member of the cluster, and may have the only copy of"
             "records. Run" $command "first, and wait until its pod is no longer ready.") }}
       {{- end }}
     {{- end }}
-    {{- if not (has (toString $node) (toStrings $.Values.removedNodes)) }}
+    {{- /* After a failed upgrade, the ConfigMap may count nodes that were never created. */}}
+    {{- if and (not (has (toString $node) (toStrings $.Values.removedNodes)))
+        (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name $node)) }}
       {{- fail (cat "Node" $node "may have the only copy of records. Once" $command "has finished,"
-          "confirm that by adding the node to removedNodes.") }}
+          "confirm that by adding the node to removedNodes." $startOver) }}
     {{- end }}
   {{- end }}
 
   {{- range $node := untilStep (add1 $before | int) (add1 $nodes | int) 1 }}
     {{- $claim := printf "data-%s-%d" $name $node }}
     {{- if and (has (toString $node) (splitList "," $previous.removedNodes))
-        (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+        (lookup "v1" "PersistentVolumeClaim" $namespace $claim) }}
       {{- fail (cat "Node" $node "was removed, and cannot rejoin with its old volume. Run"
-          (printf "'kubectl delete pvc %s'" $claim) "first.") }}
+          (printf "'%s delete pvc %s'" $kubectl $claim) "first.") }}
     {{- end }}
   {{- end }}
 
@@ -44,9 +50,12 @@
       {{- fail (cat "A rolling update cannot change the protocol from" $previous.protocol "to"
           $protocol "(tls.secret and auth.secret)." $restart) }}
     {{- end }}
-    {{- if ne (include "thalweg.storage" .) $previous.storage }}
-      {{- fail (cat "storage cannot change from" (quote $previous.storage) "in an upgrade. To"
-          "enlarge the volumes, edit their claims.") }}
+    {{- if and (ne (include "thalweg.storage" .) $previous.storage)
+        (lookup "apps/v1" "StatefulSet" $namespace $name) }}
+      {{- fail (cat "storage cannot change from" (quote $previous.storage) "in a StatefulSet. Run"
+          (printf "'%s delete statefulset %s --cascade=orphan'," $kubectl $name) "which keeps the"
+          "pods, and upgrade again. That affects only new volumes, so enlarge the existing ones by"
+          "editing their claims." $startOver) }}
     {{- end }}
   {{- end }}
 {{- end }}
