@@ -9,18 +9,11 @@
 #          that. Producers pause between bursts, and would begin each one slowly. Backlogs matter to
 #          other servers only: the broker asks for 1,024 places per shard, and Linux allows 4,096.
 # Undo     ./network.sh undo   (the values that were there)
-# Gained   2 cores of an AMD EPYC, two network namespaces with a round trip of 40 ms,
-#          no loss, BBR; medians of four pairs in alternating order, and their spread:
-#          one consumer   224 MB/s (222-225) in place of 117 (117-117), `loadgen run --preset
-#                         fetch-1 --partitions 16 --batch-bytes 1m --fill 256m --warm-up 1
-#                         --seconds 4`
-#          one producer   185 MB/s (183-191) in place of 157 (155-158), `loadgen run --preset bulk
-#                         --producers 1 --warm-up 1 --seconds 4`
-#          Only connections with megabytes under way gain. One pair each, not repeated: `fetch-1
-#          --fill 64m` 67 MB/s either way; `bulk` with its four producers 244 in place of 288.
-#          Slow start: 500 KB after a pause took 43 ms in place of 84 with Reno (three pairs), and
-#          62 ms either way with BBR (one pair).
-#          Backlogs: nothing. Of 10,000 clients that connected at once, none had to retry.
+# Gained   a higher rate over a link with delay, but only for connections with megabytes in flight.
+#          Measure it from the other end, with `loadgen run --preset bulk --producers 1` and
+#          `loadgen run --preset fetch-1 --partitions 16 --batch-bytes 1m --fill 256m`.
+#          Slow start: a burst after a pause arrives sooner with Reno, but not with BBR.
+#          Backlogs: nothing.
 set -eu
 
 . "$(dirname "$0")/notes"
