@@ -13,12 +13,12 @@ use crate::later_writes::later_writes;
 use crate::network::Network;
 use crate::options::is_internal;
 use crate::partitions::{Bound, all_offsets};
-use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC};
+use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC, TO_COMMIT, TO_DELETE_OFFSETS};
 use crate::readiness::{Readiness, Severity};
 use crate::routing::{Client, Route, Topology};
 use crate::selection::add_hidden;
 use crate::state::{STATE_TOPIC, TopicState, state_topic};
-use crate::tasks::{Context, about, is_unsupported, some_of};
+use crate::tasks::{Context, about, is_unsupported, millis, some_of};
 use crate::topics::check_state;
 use thalweg_access::acl::{CLUSTER_NAME, Operation, ResourceType};
 use thalweg_base::Quoted;
@@ -144,6 +144,17 @@ impl CheckReport {
         if !others.is_empty() {
             self.warnings
                 .push(format!("these topics are not selected: {others}"));
+        }
+        let abandoned = some_of(
+            names
+                .iter()
+                .filter(|it| is_abandoned(&context, &situation, it)),
+        );
+        if !abandoned.is_empty() {
+            self.warnings.push(format!(
+                "no `run` copies these topics now, so `promote` refuses them if they get more \
+                 records; select them again, or delete their copies on the target: {abandoned}"
+            ));
         }
         Ok((situation, names))
     }
@@ -296,7 +307,10 @@ impl CheckReport {
         let mut groups = context.retry(read).await?;
         self.groups = groups.len();
         groups.retain(|_, offsets| offsets.keys().any(|it| names.binary_search(&it.0).is_ok()));
-        permissions::on_groups(target, &Vec::from_iter(groups.keys().map(|it| &*it.0))).await
+        let groups = Vec::from_iter(groups.keys().map(|it| &*it.0));
+        let missing = permissions::on_groups(target, &groups, TO_DELETE_OFFSETS).await?;
+        self.warnings.extend(missing);
+        permissions::on_groups(target, &groups, TO_COMMIT).await
     }
 
     async fn check_access(
@@ -397,4 +411,14 @@ async fn super_users(source: &Client<'_>, topology: &Topology) -> String {
         "{} are not copied; set them on the target:{shown}",
         keys.join(" and ")
     )
+}
+
+/// Returns whether a topic has an unpromoted copy on which no `run` has reported recently.
+fn is_abandoned(context: &Context<'_>, situation: &Situation, name: &str) -> bool {
+    let Ok(copy) = situation.copy(name) else {
+        return false;
+    };
+    let stale_ms = context.net.wall_ms() - millis(context.timing.stale) as i64;
+    let progress = situation.state.progress.get(&copy.id);
+    copy.current_promotion().is_none() && progress.is_some_and(|it| it.time_ms < stale_ms)
 }

@@ -347,7 +347,7 @@ async fn switch(
                 .get(key)
                 .is_none_or(|there| there.offset < it.offset)
         });
-        let returned = CopiedGroup { has_returned: true };
+        let returned = CopiedGroup::returned();
         vec![
             Change::set(Key::CopiedGroup(name.clone()), &returned),
             Change::remove(Key::MovedGroup(name.clone())),

@@ -22,6 +22,8 @@ pub const ON_COPIES: [Need; 4] = [
     (Operation::Alter, "to add partitions"),
 ];
 pub const ON_STATE_TOPIC: [Need; 1] = [(Operation::Read, "to read its state")];
+pub const TO_COMMIT: Need = (Operation::Read, "to commit offsets");
+pub const TO_DELETE_OFFSETS: Need = (Operation::Delete, "once an offset expires on the source");
 
 /// The `authorized_operations` of a broker that has not reported them (KIP-430).
 const NOT_REPORTED: i32 = i32::MIN;
@@ -72,17 +74,27 @@ pub async fn on_topics(
     Ok(missing.collect())
 }
 
-/// Checks Read on groups that need not exist. Only a coordinator reports a group's operations, and
-/// finding it would create `__consumer_offsets`. But any broker authorizes a heartbeat, which has
-/// no effect without a member id.
-pub async fn on_groups(client: &mut Client<'_>, names: &[&str]) -> Result<Vec<String>, Failure> {
+/// Checks `TO_COMMIT` or `TO_DELETE_OFFSETS` on groups that need not exist. Only a coordinator
+/// reports a group's operations, and finding it would create `__consumer_offsets`. But any broker
+/// authorizes a heartbeat without a member id and a deletion without topics, which have no effect.
+pub async fn on_groups(
+    client: &mut Client<'_>,
+    names: &[&str],
+    need: Need,
+) -> Result<Vec<String>, Failure> {
     let mut denied = Vec::new();
     for name in names {
-        let request = requests::heartbeat(text(name).into(), 0, "");
-        let code = client.call(0..=4, request).await?.error_code;
+        let id = text(name).into();
+        let code = if need == TO_DELETE_OFFSETS {
+            let request = requests::delete_offsets(id, std::iter::empty());
+            client.call(0..=0, request).await?.error_code
+        } else {
+            let request = requests::heartbeat(id, 0, "");
+            client.call(0..=4, request).await?.error_code
+        };
         denied.extend((code == ErrorCode::GroupAuthorizationFailed.code()).then_some(Quoted(name)));
     }
-    let (need, names) = ((Operation::Read, "to commit offsets"), some_of(denied));
+    let names = some_of(denied);
     let message =
         (!names.is_empty()).then(|| describe(client, need, &format!("the groups {names}")));
     Ok(Vec::from_iter(message))

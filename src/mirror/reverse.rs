@@ -96,7 +96,7 @@ async fn follow_groups(
     let listing = Listing::read(context, &situation.source.topology).await;
     let stopped = listing.groups.into_values().filter(|it| !it.has_members);
     let changes = stopped.flat_map(|group| {
-        let returned = CopiedGroup { has_returned: true };
+        let returned = CopiedGroup::returned();
         [
             Change::set(Key::CopiedGroup(group.name.clone()), &returned),
             Change::remove(Key::MovedGroup(group.name)),

@@ -5,8 +5,9 @@
 //! make the group skip records that it would read again on the source.
 //!
 //! OffsetFetch also omits the topics that are deleted or hidden by an ACL, and the offsets in those
-//! must stay with their copy. So a deletion needs this proof, in this order: the target has the
-//! offset, the source's coordinator lacks it, and that broker still describes the same topic.
+//! must stay with their copy. So a deletion needs this proof, in this order: the target has an
+//! offset that `run` has copied, the source's coordinator lacks it, and that broker still describes
+//! the same topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,9 @@ use super::follow::{Limits, is_used_on_target, until};
 use super::{Group, Offsets, delete_offsets, fetch_offsets};
 use crate::routing::{Client, Topology};
 use crate::state::{Parts, State};
+use crate::tasks::some_of;
 use crate::topics::is_replaced;
+use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 
 type Partition = (Arc<str>, i32);
@@ -73,7 +76,11 @@ pub async fn copy_deletions(
     let mut outdated = fetch_offsets(&context, &[group.target], false)
         .await
         .remove(0)?;
-    outdated.retain(|(topic, _), _| limits.contains_key(topic));
+    outdated.retain(|(topic, index), _| {
+        limits
+            .get(topic)
+            .is_some_and(|it| state.has_copied(name, it.0, *index))
+    });
     if is_used_on_target(group.target, &outdated, state.copied_groups.get(name)) {
         return Ok(true);
     }
@@ -99,6 +106,14 @@ pub async fn copy_deletions(
         return Ok(false);
     }
     delete_offsets(&until(context, deadline, name)?, group.target, &outdated).await?;
+    let deleted = outdated
+        .iter()
+        .map(|((topic, index), it)| format!("{} of {topic}:{index}", it.offset));
+    context.info(format!(
+        "deleted the offsets that the group {} has lost on the source: {}",
+        Quoted(name),
+        some_of(deleted)
+    ));
     Ok(outdated.len() == candidates)
 }
 

@@ -279,7 +279,13 @@ impl<'a> GroupSync<'a> {
         let is_deleted = !wanted.is_empty()
             && !is_listed(listed, &group)
             && self.state.copied_groups.contains_key(name);
-        let is_due = group.has_members || is_deleted || self.rounds.is_multiple_of(RECHECK_ROUNDS);
+        // A mirror of other topics may have overwritten the mark.
+        let is_marked =
+            |(topic, index): &(Arc<str>, i32)| self.state.has_copied(name, limits[topic].0, *index);
+        let is_due = group.has_members
+            || !wanted.keys().all(is_marked)
+            || is_deleted
+            || self.rounds.is_multiple_of(RECHECK_ROUNDS);
         if self.copied.get(name) == Some(&wanted) && !is_due && !may_read_on {
             return Ok(());
         }
@@ -306,7 +312,7 @@ impl<'a> GroupSync<'a> {
         }
         let is_followed = match wanted.is_empty() {
             true => is_unused,
-            false => self.claim(&group, &present, positions).await?,
+            false => self.claim(&group, &present, offsets, positions).await?,
         };
         if is_followed {
             self.check_no_rewind(&group, &present, offsets)?;
@@ -402,9 +408,10 @@ impl<'a> GroupSync<'a> {
         &mut self,
         group: &Group,
         present: &Offsets,
+        source: &Offsets,
         positions: impl Iterator<Item = (Uuid, i32, i64)> + Clone,
     ) -> Result<bool, Failure> {
-        let (name, has_returned) = (&group.name, group.had_members);
+        let name = &group.name;
         if is_used_on_target(group, present, self.state.copied_groups.get(name)) {
             // Another mirror may have committed these offsets. It has noted that beforehand.
             self.update_state().await?;
@@ -426,9 +433,19 @@ impl<'a> GroupSync<'a> {
             self.target.context.info(message);
             return Ok(false);
         }
-        if copied.is_none_or(|it| has_returned && !it.has_returned) {
-            let copied = CopiedGroup { has_returned };
-            let change = Change::set(Key::CopiedGroup(name.clone()), &copied);
+        let mut mark = copied.cloned().unwrap_or_default();
+        mark.has_returned |= group.had_members;
+        // Offsets that consumers may have committed must outlast their expiry on the source.
+        let is_further = self.check_no_rewind(group, present, source).is_err();
+        for (id, index, _) in positions.clone() {
+            if is_further {
+                mark.partitions.remove(&id);
+            } else {
+                mark.partitions.entry(id).or_default().insert(index);
+            }
+        }
+        if copied != Some(&mark) {
+            let change = Change::set(Key::CopiedGroup(name.clone()), &mark);
             self.state.write(&mut self.target, vec![change]).await?;
         }
         // That write has read the state up to its end.

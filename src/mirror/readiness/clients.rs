@@ -10,7 +10,7 @@ use super::moves::{
 use super::{About, Readiness, Severity, topic};
 use crate::batches::Reader;
 use crate::copies::{Clusters, Situation};
-use crate::groups::{ByGroup, Listing, further, offsets_by_group, offsets_of};
+use crate::groups::{ByGroup, Listing, Offsets, further, offsets_by_group, offsets_of};
 use crate::network::Side;
 use crate::partitions::{Bound, list_offsets, offset_of};
 use crate::permissions;
@@ -163,7 +163,14 @@ impl Readiness<'_> {
         for (identity @ (group, is_share_group), offsets) in on_source {
             let subject = format!("the group {}", Quoted(group));
             let mut present = on_target.get(identity).cloned().unwrap_or_default();
-            present.retain(|key, _| names.contains(&key.0));
+            let others =
+                Offsets::from_iter(present.extract_if(.., |key, _| !names.contains(&key.0)));
+            // An offset in a promoted topic holds up only the move of its group.
+            if let Err(failure) =
+                check_no_leftovers(situation, group, *is_share_group, &others, offsets)
+            {
+                self.found.warnings.push(about(&subject, failure).message);
+            }
             if let Err(failure) =
                 check_no_leftovers(situation, group, *is_share_group, &present, offsets)
             {

@@ -57,26 +57,33 @@ pub fn check_no_leftovers(
     present: &Offsets,
     offsets: &Offsets,
 ) -> Result<(), Failure> {
+    let state = &situation.state;
     let is_followed = |topic: &str| {
         let copy = situation.copy(topic);
-        copy.is_ok_and(|it| situation.state.has_moved(group, it.id).is_none())
+        copy.is_ok_and(|it| state.has_moved(group, it.id).is_none())
             && !situation.is_deleted(topic)
             && !situation.selected.excludes(topic)
     };
     // A group that has nothing left to move may have begun to read further topics on the target.
-    let is_due =
-        situation.state.is_only_copied(group) || offsets.keys().any(|it| is_followed(&it.0));
+    let is_due = state.is_only_copied(group) || offsets.keys().any(|it| is_followed(&it.0));
     let mut missing = present.iter().filter(|it| !offsets.contains_key(it.0));
-    let leftover = missing.find(|(key, it)| is_due && it.leader_epoch < 0 && is_followed(&key.0));
-    let Some(((topic, index), _)) = leftover else {
+    // A leader epoch shows that a consumer runs on the target, unless it ran there before.
+    let has_returned = state.is_only_copied(group) && state.copied_groups[group].has_returned;
+    let leftover = missing
+        .find(|(key, it)| is_due && (it.leader_epoch < 0 || has_returned) && is_followed(&key.0));
+    let Some(((topic, index), committed)) = leftover else {
         return Ok(());
     };
     let finding = format!(
         "only the target has an offset for it in {topic}:{index}, so it could skip records there"
     );
     let remedy = "delete the group on the target with `thalweg group delete`";
-    let is_promoted = situation.copy(topic)?.current_promotion().is_some();
-    if !is_promoted && copies_deletions(&situation.state, group, is_share_group) {
+    let copy = situation.copy(topic)?;
+    let is_copied = committed.leader_epoch < 0 && state.has_copied(group, copy.id, *index);
+    if is_copied
+        && copy.current_promotion().is_none()
+        && copies_deletions(state, group, is_share_group)
+    {
         return Err(Failure::try_again(format!(
             "{finding}; let `thalweg mirror run` delete that offset, or {remedy}"
         )));

@@ -6,7 +6,7 @@
 
 mod storage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -126,10 +126,24 @@ pub struct WayBack {
     pub first_offset: i64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedGroup {
     /// Whether the group was used on the target before, so that its earlier members do not count.
     pub has_returned: bool,
+    /// The partitions of each copy in which `run` has taken the source's offset. It notes one before
+    /// it commits there, and deletes offsets in no others.
+    #[serde(default)]
+    pub partitions: BTreeMap<Uuid, BTreeSet<i32>>,
+}
+
+impl CopiedGroup {
+    /// Returns the mark of a group whose offsets on the target are its consumers' own so far.
+    pub fn returned() -> Self {
+        Self {
+            has_returned: true,
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,6 +260,15 @@ impl State {
     /// Returns whether `run` has copied a group, and it has not moved in any topic.
     pub fn is_only_copied(&self, group: &str) -> bool {
         self.copied_groups.contains_key(group) && !self.moved_groups.contains_key(group)
+    }
+
+    /// Returns whether `run` has taken a group's offset in a partition of the copy with this id.
+    pub fn has_copied(&self, group: &str, id: Uuid, index: i32) -> bool {
+        let partitions = self
+            .copied_groups
+            .get(group)
+            .and_then(|it| it.partitions.get(&id));
+        partitions.is_some_and(|it| it.contains(&index))
     }
 
     /// Returns whether a group has moved in the copy with this id, and if so, whether exactly.

@@ -3,11 +3,13 @@
 
 use super::admin::Admin;
 use super::client::Client;
+use super::consumers::committed_offsets;
 use super::ledger::{ORDERS, TEMPORARY};
 use super::operator::Operator;
 use super::resets::{commit, delete_offsets};
 use super::run::{GROUPS, Run};
 use super::world::{NEW, OLD};
+use thalweg_base::Span;
 use thalweg_mirror::MoveOptions;
 
 pub const ALL_ACCEPT: &str = "check: all commands accept";
@@ -86,10 +88,26 @@ impl Run {
             3 => self.expire_offsets(&[0]).await?,
             4 => self.expire_offsets(&[0, 1]).await?,
             5 => Admin::new(shared, OLD).delete(TEMPORARY).await,
+            6 => self.check_own_offset_stays().await,
             _ => {}
         }
         self.operator.check_agreement().await;
         Some(())
+    }
+
+    /// Commits on the target without leaving a trace, in a partition that the source's group lacks.
+    async fn check_own_offset_stays(&self) {
+        const GROUP: &str = "split";
+        let shared = &self.shared;
+        let mut target = Client::new(shared, NEW);
+        commit(&mut target, GROUP, (0, 0)).await;
+        commit(&mut Client::new(shared, OLD), GROUP, (1, 0)).await;
+        shared
+            .sleep(Span(3 * self.operator.options.timing.groups.0))
+            .await;
+        if let Some([-1, _]) = committed_offsets(&mut target, GROUP).await {
+            shared.violate("a consumer's own offset was deleted", GROUP);
+        }
     }
 
     /// Deletes offsets on the source, and waits until a copy that still follows has lost them too.

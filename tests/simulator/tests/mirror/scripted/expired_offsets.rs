@@ -1,5 +1,6 @@
 //! Offsets that a group loses on the source after they were copied.
 
+use super::super::consumers::committed_offsets;
 use super::super::operator::TIMING;
 use super::super::resets;
 use super::groups::GROUP;
@@ -10,6 +11,26 @@ use thalweg_mirror::MoveOptions;
 const OUTDATED: &str = "only the target has an offset for it in orders:0";
 
 impl Script {
+    /// Commits on the target with a leader epoch, as most consumers do.
+    async fn commit_with_epoch(&self, position: (i32, i64)) {
+        let mut request = commit_of(GROUP, ORDERS, &[position]);
+        request.topics[0].partitions[0].committed_leader_epoch = 0;
+        let response = self.client(NEW).call(None, &request, 7).await;
+        assert_eq!(
+            response.map(|it| it.topics[0].partitions[0].error_code),
+            Some(0)
+        );
+    }
+
+    async fn move_and_return(&self) {
+        for back in [false, true] {
+            self.operator
+                .move_group(GROUP, back)
+                .await
+                .expect("it moves");
+        }
+    }
+
     async fn expire(&self, partitions: &[i32]) {
         resets::delete_offsets(&mut self.client(OLD), GROUP, partitions).await;
     }
@@ -79,6 +100,7 @@ fn a_running_standby_follows_each_expiry_without_the_operator() {
             let status = it.operator.status(true).await.expect("it is read");
             assert!(status.is_caught_up(), "{status:?}");
         }
+        check_has(&it.messages(), "has lost on the source: 3 of orders:0");
     });
 }
 
@@ -130,6 +152,70 @@ fn an_offset_in_a_promoted_topic_is_left_to_the_operator() {
 
         it.copy().await;
         assert_eq!(it.offset(NEW).await, 2);
+        let report = it.operator.check().await.expect("it is read");
+        check_has(&report.warnings, OUTDATED);
         it.check_not_moved(FAILED, OUTDATED).await;
+    });
+}
+
+#[test]
+fn an_offset_that_the_mirror_has_never_copied_is_not_deleted() {
+    script(async |it| {
+        resets::commit(&mut it.client(OLD), GROUP, (1, 0)).await;
+        it.copy_orders().await;
+
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+
+        it.copy().await;
+        assert_eq!(it.offset(NEW).await, 3);
+        it.check_not_moved(FAILED, OUTDATED).await;
+    });
+}
+
+#[test]
+fn a_consumer_of_another_partition_on_the_target_does_not_hold_up_a_deletion() {
+    script(async |it| {
+        it.copy_group_of_two_topics().await;
+        it.commit_with_epoch((1, 0)).await;
+
+        it.expire(&[0]).await;
+
+        it.copy().await;
+        let found = committed_offsets(&mut it.client(NEW), GROUP).await;
+        assert_eq!(found, Some([-1, 0]));
+    });
+}
+
+#[test]
+fn a_returned_group_that_is_further_on_the_target_keeps_that_offset_after_the_expiry() {
+    script(async |it| {
+        it.copy_group_of_two_topics().await;
+        it.move_and_return().await;
+        it.copy().await;
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+        check_fails(
+            it.try_copy(&it.operator).await,
+            FAILED,
+            "further on the target",
+        );
+
+        it.expire(&[0]).await;
+
+        it.copy().await;
+        assert_eq!(it.offset(NEW).await, 3);
+    });
+}
+
+#[test]
+fn an_offset_from_before_a_groups_return_is_reported_once_the_source_lacks_it() {
+    script(async |it| {
+        it.copy_group_of_two_topics().await;
+        it.move_and_return().await;
+        it.commit_with_epoch((0, 2)).await;
+
+        it.expire(&[0]).await;
+
+        it.copy().await;
+        it.check_all_refuse(OUTDATED).await;
     });
 }

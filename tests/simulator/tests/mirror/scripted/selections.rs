@@ -90,3 +90,22 @@ fn check_names_a_group_that_also_has_offsets_in_an_unselected_topic() {
         assert_eq!(it.operator.check_agreement().await, None);
     });
 }
+
+#[test]
+fn check_names_the_copy_of_a_stopped_trial_until_it_is_deleted() {
+    script(async |it| {
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        it.copy_only(OTHER, None).await;
+        let _mirror = it.operator.excluding(OTHER).supervise(false);
+        it.write(OLD, OTHER, 1).await;
+        it.shared
+            .sleep(Span(3 * it.operator.options.timing.stale.0))
+            .await;
+
+        let report = it.operator.check().await.expect("it is read");
+
+        check_has(&report.warnings, "delete their copies on the target: other");
+        it.admin(NEW).delete(OTHER).await;
+        assert_eq!(it.operator.check_agreement().await, None);
+    });
+}

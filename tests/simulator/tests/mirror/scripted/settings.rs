@@ -207,7 +207,8 @@ fn check_lists_missing_permissions_and_changes_nothing() {
         let (before, mut limited) = (version(), it.operator.clone());
         limited.user = "bob";
 
-        let problems = limited.check().await.expect("it is read").problems;
+        let report = limited.check().await.expect("it is read");
+        let problems = report.problems;
         let none = it.operator.check().await.expect("it is read").problems;
 
         check_has(
@@ -223,6 +224,7 @@ fn check_lists_missing_permissions_and_changes_nothing() {
             check_has(&problems, &format!("needs {missing} of the target"));
         }
         check_has(&problems, "needs Read on the groups");
+        check_has(&report.warnings, "needs Delete on the groups");
         check_has(&problems, "may hide topics among *");
         assert!(!problems.concat().contains("needs Alter on the topics"));
         assert_eq!((none, version()), (Vec::new(), before));
