@@ -279,13 +279,7 @@ impl<'a> GroupSync<'a> {
         let is_deleted = !wanted.is_empty()
             && !is_listed(listed, &group)
             && self.state.copied_groups.contains_key(name);
-        // A mirror of other topics may have overwritten the mark.
-        let is_marked =
-            |(topic, index): &(Arc<str>, i32)| self.state.has_copied(name, limits[topic].0, *index);
-        let is_due = group.has_members
-            || !wanted.keys().all(is_marked)
-            || is_deleted
-            || self.rounds.is_multiple_of(RECHECK_ROUNDS);
+        let is_due = group.has_members || is_deleted || self.needs_recheck(name, &wanted, limits);
         if self.copied.get(name) == Some(&wanted) && !is_due && !may_read_on {
             return Ok(());
         }
@@ -324,6 +318,14 @@ impl<'a> GroupSync<'a> {
             self.copied.insert(name.clone(), wanted);
         }
         reads_on.then(|| reading_on(name)).map_or(Ok(()), Err)
+    }
+
+    /// Returns whether a group must be compared with the target even if its offsets are unchanged.
+    fn needs_recheck(&self, name: &str, wanted: &Offsets, limits: &Limits) -> bool {
+        // A mirror of other topics may have overwritten the mark.
+        let is_marked =
+            |(topic, index): &(Arc<str>, i32)| self.state.has_copied(name, limits[topic].0, *index);
+        self.rounds.is_multiple_of(RECHECK_ROUNDS) || !wanted.keys().all(is_marked)
     }
 
     async fn follow_deletions(

@@ -130,8 +130,8 @@ pub struct WayBack {
 pub struct CopiedGroup {
     /// Whether the group was used on the target before, so that its earlier members do not count.
     pub has_returned: bool,
-    /// The partitions of each copy in which `run` has taken the source's offset. It notes one before
-    /// it commits there, and deletes offsets in no others.
+    /// The partitions of each copy in which `run` has taken the source's offset. It notes one
+    /// before it commits there, and deletes offsets in no others.
     #[serde(default)]
     pub partitions: BTreeMap<Uuid, BTreeSet<i32>>,
 }
