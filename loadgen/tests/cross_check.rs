@@ -22,6 +22,19 @@ fn run_shell(line: &str, input: &str) -> String {
 }
 
 #[test]
+fn the_consumer_tools_rate_is_found_with_and_without_a_warning() {
+    let table = "\
+        start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec\n\
+        2027-01-03 02:38:00:000, 2027-01-03 02:38:02:000, 9.5, 4.8, 100000, 50000.0, 512\n";
+
+    for warning in ["", "Warning: --messages is deprecated.\n"] {
+        let found = run_shell("consumer_summary | figures", &format!("{warning}{table}"));
+
+        assert_eq!(found, "50000 -\n", "{warning}");
+    }
+}
+
+#[test]
 fn figures_are_found_in_what_each_tool_says() {
     for (text, figures) in [
         (
