@@ -8,12 +8,8 @@ use thalweg_base::failure::FAILED;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
 impl Script {
-    /// Copies a record of each of `count` open transactions. While no mirror runs, they commit, and
-    /// compaction removes those records and one more, but no marker. Then the copy continues.
-    async fn compact_open_transactions(&self, operator: &Operator, count: u16) {
-        self.create_compacted().await;
-        let day = ("delete.retention.ms", "86400000");
-        self.admin(OLD).set_config(KEYS, day).await;
+    /// Writes one record of `KEYS` in each of `count` transactions, which stay open.
+    async fn begin_transactions(&self, count: u16) -> Vec<Producer> {
         let mut producers = Vec::new();
         for key in 0..count {
             let mut producer = Producer::new(&self.shared, OLD);
@@ -24,6 +20,16 @@ impl Script {
                 .await;
             producers.push(producer);
         }
+        producers
+    }
+
+    /// Copies a record of each of `count` open transactions. While no mirror runs, they commit, and
+    /// compaction removes those records and one more, but no marker. Then the copy continues.
+    async fn compact_open_transactions(&self, operator: &Operator, count: u16) {
+        self.create_compacted().await;
+        let day = ("delete.retention.ms", "86400000");
+        self.admin(OLD).set_config(KEYS, day).await;
+        let producers = self.begin_transactions(count).await;
         assert_eq!(self.try_copy(operator).await, Ok(()));
         self.write(OLD, KEYS, 1).await;
         for mut producer in producers {
@@ -41,6 +47,33 @@ impl Script {
 fn a_short_pause_does_not_stop_a_compacted_topic_with_several_open_transactions() {
     script(async |it| {
         it.compact_open_transactions(&it.operator, 3).await;
+
+        assert_eq!(it.operator.difference(KEYS).await, None);
+    });
+}
+
+#[test]
+fn a_small_gap_does_not_stop_a_copy_whose_open_transactions_both_sides_have_deleted() {
+    script(async |it| {
+        it.create_compacted().await;
+        let policy = ("cleanup.policy", "compact,delete");
+        it.admin(OLD).set_config(KEYS, policy).await;
+        let producers = it.begin_transactions(2).await;
+        it.write_keys(OLD, KEYS, &[(2, Some(0))]).await;
+        it.copy().await;
+        it.admin(OLD).delete_records(KEYS, 0, 1).await;
+        it.copy().await;
+        assert_eq!(it.log(NEW, KEYS).await.start, 2);
+        // The gap will be offset 3 alone, and two abort markers would need two offsets.
+        it.write_keys(OLD, KEYS, &[(3, Some(0)), (4, Some(0))])
+            .await;
+        for mut producer in producers {
+            producer.end(true).await.expect("it commits");
+        }
+        it.write_keys(OLD, KEYS, &[(3, Some(0))]).await;
+        it.compact_away(3).await;
+
+        it.copy().await;
 
         assert_eq!(it.operator.difference(KEYS).await, None);
     });
