@@ -16,9 +16,9 @@ const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 const NODE: &str = "thalweg-secure/node-1";
 const ADMIN: &str = "thalweg-secure/admin.properties";
 
-/// A scratch directory in which commands run, and the broker that runs there.
+/// A scratch directory in which commands run, and the brokers that run there.
 struct Site {
-    broker: Option<Child>,
+    brokers: Vec<Child>,
     scratch: Scratch,
     address: String,
 }
@@ -26,7 +26,7 @@ struct Site {
 impl Site {
     fn new(name: &str) -> Self {
         Self {
-            broker: None,
+            brokers: Vec::new(),
             scratch: Scratch::new(name),
             address: format!("localhost:{}", free_ports(1).expect("a port")[0].port()),
         }
@@ -76,14 +76,17 @@ impl Site {
         password.expect("one user").to_owned()
     }
 
-    fn serve(&mut self) {
-        let arguments = format!("serve --dev --cores 1 --config {NODE}/server.properties");
+    fn serve(&mut self, node: &str) {
+        let arguments = format!("serve --dev --cores 1 --config {node}/server.properties");
         let mut command = self.command(THALWEG, &(arguments + " --strict-config"));
-        let log = File::create(self.scratch.path("log")).expect("a file");
+        let path = self.scratch.path("log");
+        let log = File::options().create(true).append(true).open(path);
+        let log = log.expect("a file");
         command.stdout(log.try_clone().expect("a descriptor"));
-        self.broker = Some(command.stderr(log).spawn().expect("it runs"));
+        let broker = command.stderr(log).spawn().expect("it runs");
+        self.brokers.push(broker);
         self.check(&format!(
-            "cluster status --wait 30s --command-config {ADMIN}"
+            "cluster status --wait 2m --command-config {ADMIN}"
         ));
     }
 
@@ -108,7 +111,7 @@ impl Site {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        if let Some(broker) = &mut self.broker {
+        for broker in &mut self.brokers {
             let _ = broker.kill();
             let _ = broker.wait();
         }
@@ -221,9 +224,43 @@ fn an_added_node_shares_the_ca_and_the_secret() {
 }
 
 #[test]
+fn added_nodes_join_a_running_cluster() {
+    let mut site = Site::new("secure-join");
+    let addresses = free_ports(6).expect("free ports");
+    let ports = Vec::from_iter(addresses.iter().map(|it| it.port()));
+    let host = |index: usize| format!("localhost:{}:{}", ports[2 * index], ports[2 * index + 1]);
+    let seed = format!("localhost:{}", ports[1]);
+    site.address = format!("localhost:{}", ports[0]);
+    site.check(&format!("secure init --hosts {}", host(0)));
+
+    let invalid = site.run(&format!("secure add --host {} --join localhost", host(1)));
+    let second = site.check(&format!("secure add --host {} --join {seed}", host(1)));
+    let third = site.check(&format!("secure add --host {} --join {seed}", host(2)));
+
+    assert!(
+        invalid.0 == Some(2) && invalid.1.contains("--join"),
+        "{invalid:?}"
+    );
+    let key = format!("peer.address={seed}\n");
+    assert!(second.contains(&key), "{second}");
+    assert!(!third.contains("restart"), "{third}");
+    let config = format!("{NODE}/server.properties");
+    fs::write(site.scratch.path(&config), site.read(&config) + &key).expect("a file");
+    for node in [NODE, "thalweg-secure/node-2", "thalweg-secure/node-3"] {
+        site.serve(node);
+    }
+    let health = format!("cluster status --wait 2m --command-config {ADMIN}");
+    wait_for("three nodes", || {
+        let status = site.check(&health);
+        let is_listed = |port| status.contains(&format!("localhost:{port}"));
+        ports.iter().step_by(2).all(is_listed).then_some(())
+    });
+}
+
+#[test]
 fn a_single_node_admits_only_its_administrator_and_takes_a_renewed_certificate() {
     let mut site = Site::of_one_node("secure-single");
-    site.serve();
+    site.serve(NODE);
     let wrong = site.read(ADMIN).replace(&site.password(), "wrong");
     fs::write(site.scratch.path("wrong.properties"), wrong).expect("a file");
 

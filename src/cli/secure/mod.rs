@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use thalweg_base::address::HostPort;
 use thalweg_tls::authority::Authority;
 use thalweg_tls::random_bytes;
 
@@ -48,11 +49,15 @@ pub enum Secure {
         certificates: CertificateFlags,
     },
     /// Write the files of one more node, with the existing CA and secrets.
-    #[command(after_help = "Example:\n  thalweg secure add --host d")]
+    #[command(after_help = "Example:\n  thalweg secure add --host d --join a:9192")]
     Add {
         /// The new node, written as for 'init --hosts'.
         #[arg(long, value_name = "HOST")]
         host: String,
+        /// The peer address of a running node, through which the new node joins. Without it, all
+        /// other nodes need the new list of nodes, and a restart.
+        #[arg(long, value_name = "HOST:PORT")]
+        join: Option<String>,
         #[command(flatten)]
         node: NodeFlags,
         #[command(flatten)]
@@ -111,9 +116,10 @@ pub fn run(command: &Secure) -> Result<u8, Failure> {
         } => init(hosts, node, certificates),
         Secure::Add {
             host,
+            join,
             node,
             certificates,
-        } => add(host, node, certificates),
+        } => add(host, join.as_deref(), node, certificates),
         Secure::Renew(certificates) => renew(certificates),
     };
     print_line(report?).map(|()| 0)
@@ -144,14 +150,20 @@ fn init(
     directory.write_secret(JAVA_CLIENT, &texts::java_client(&nodes, &password, &ca))?;
     let librdkafka = texts::librdkafka_client(&nodes, &password, directory.absolute());
     directory.write_secret(LIBRDKAFKA_CLIENT, &librdkafka)?;
+    let peers = texts::listed_peers(&nodes);
     for node in &nodes {
-        let node_dir = Directory::create(&certificates.dir.join(node.name()))?;
-        credentials.write_node(&node_dir, node, &nodes, flags, certificates.days)?;
+        credentials.write_node(node, &nodes, &peers, flags, certificates)?;
     }
     Ok(texts::after_init(&nodes, flags, &certificates.dir))
 }
 
-fn add(host: &str, flags: &NodeFlags, certificates: &CertificateFlags) -> Result<String, Failure> {
+fn add(
+    host: &str,
+    join: Option<&str>,
+    flags: &NodeFlags,
+    certificates: &CertificateFlags,
+) -> Result<String, Failure> {
+    let seed = join.map(|it| HostPort::parse(it, "--join")).transpose()?;
     let (directory, authority, mut nodes) = open(&certificates.dir)?;
     let first = Directory::open(&certificates.dir.join(nodes[0].name()))?;
     // The file may have been deleted after the cluster's first start.
@@ -165,10 +177,16 @@ fn add(host: &str, flags: &NodeFlags, certificates: &CertificateFlags) -> Result
         initial_users,
     };
     let node = nodes::append(&mut nodes, host, flags)?;
-    let node_dir = Directory::create(&certificates.dir.join(node.name()))?;
-    credentials.write_node(&node_dir, &node, &nodes, flags, certificates.days)?;
+    let peers = match &seed {
+        Some(seed) => texts::joining_peer(&node, seed),
+        None => texts::listed_peers(&nodes),
+    };
+    credentials.write_node(&node, &nodes, &peers, flags, certificates)?;
     directory.replace(HOSTS, &nodes::format(&nodes))?;
-    Ok(texts::after_add(&node, &nodes, flags, &certificates.dir))
+    Ok(match seed {
+        Some(_) => texts::after_join(&node, &nodes, flags, &certificates.dir),
+        None => texts::after_add(&node, &nodes, flags, &certificates.dir),
+    })
 }
 
 fn renew(certificates: &CertificateFlags) -> Result<String, Failure> {
@@ -199,18 +217,20 @@ fn open(path: &Path) -> Result<(Directory, Authority, Vec<Node>), Failure> {
 }
 
 impl Credentials {
+    /// Creates the directory of a node. `peers` has the keys by which it finds the other nodes.
     fn write_node(
         &self,
-        node_dir: &Directory,
         node: &Node,
         nodes: &[Node],
+        peers: &str,
         flags: &NodeFlags,
-        days: u16,
+        certificates: &CertificateFlags,
     ) -> Result<(), Failure> {
+        let node_dir = Directory::create(&certificates.dir.join(node.name()))?;
         let installed = texts::installed(node, nodes, flags, node_dir.absolute());
-        let config = texts::broker(node, nodes, flags, &installed);
+        let config = texts::broker(node, nodes, flags, &installed) + peers;
         node_dir.write_public(BROKER_CONFIG, &config)?;
-        node_dir.write_secret(KEY_STORE, &issue(&self.authority, node, days))?;
+        node_dir.write_secret(KEY_STORE, &issue(&self.authority, node, certificates.days))?;
         node_dir.write_secret(PEER_SECRET, &self.peer_secret)?;
         node_dir.write_secret(INITIAL_USERS, &self.initial_users)
     }

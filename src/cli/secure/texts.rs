@@ -8,6 +8,8 @@ use super::{
     LIBRDKAFKA_CLIENT, NodeFlags, PEER_SECRET,
 };
 use crate::program;
+use thalweg_base::address::HostPort;
+use thalweg_client::address_of;
 use thalweg_server::peers::VOTERS;
 
 /// Returns where the node's files will be when its broker runs. `here` is where they are now.
@@ -18,6 +20,7 @@ pub fn installed(node: &Node, nodes: &[Node], flags: &NodeFlags, here: &Path) ->
     }
 }
 
+/// Returns a node's configuration, which `listed_peers` or `joining_peer` completes.
 pub fn broker(node: &Node, nodes: &[Node], flags: &NodeFlags, installed: &Path) -> String {
     let file = |name| escape(&installed.join(name).to_string_lossy());
     let advertised = node.address(node.port);
@@ -25,10 +28,6 @@ pub fn broker(node: &Node, nodes: &[Node], flags: &NodeFlags, installed: &Path) 
         (true, _) => advertised.clone(),
         (false, true) => format!("[::]:{}", node.port),
         (false, false) => format!(":{}", node.port),
-    };
-    let voters = match nodes {
-        [_] => String::new(),
-        _ => voters(nodes) + "\n",
     };
     format!(
         "# Written by 'thalweg secure init'. Other broker configs may be added.\n\
@@ -49,14 +48,30 @@ pub fn broker(node: &Node, nodes: &[Node], flags: &NodeFlags, installed: &Path) 
          audit.log.file={audit_log}\n\
          \n\
          # Links between nodes are authenticated and encrypted with this secret.\n\
-         peer.secret.file={secret}\n\
-         {voters}",
+         peer.secret.file={secret}\n",
         id = node.id,
         data_dir = escape(&for_node(&flags.data_dir, node, nodes)),
         key_store = file(KEY_STORE),
         users = file(INITIAL_USERS),
         audit_log = escape(&for_node(&flags.audit_log, node, nodes)),
         secret = file(PEER_SECRET),
+    )
+}
+
+/// Returns the list of nodes, or nothing for a single node.
+pub fn listed_peers(nodes: &[Node]) -> String {
+    match nodes {
+        [_] => String::new(),
+        _ => voters(nodes) + "\n",
+    }
+}
+
+/// Returns the keys of a node that joins a running cluster through `seed`.
+pub fn joining_peer(node: &Node, seed: &HostPort) -> String {
+    format!(
+        "peer.address={}\npeer.join={}\n",
+        node.address(node.peer_port),
+        escape(&address_of(&seed.host, seed.port))
     )
 }
 
@@ -122,10 +137,31 @@ pub fn after_add(node: &Node, nodes: &[Node], flags: &NodeFlags, directory: &Pat
          Set this in the {BROKER_CONFIG} of each other node, and restart them one by one:\n  \
          {voters}\n\
          \n\
-         Then start the new node:\n\
+         'cluster status' reports the new node as missing meanwhile. Then start it:\n\
          {start}",
         path = directory.join(node.name()).display(),
         voters = voters(nodes),
+        start = start(node, nodes, flags, directory).trim_end(),
+    )
+}
+
+pub fn after_join(node: &Node, nodes: &[Node], flags: &NodeFlags, directory: &Path) -> String {
+    let restart = match nodes {
+        [first, _] => format!(
+            "A single node has no peer port. So set this in the {BROKER_CONFIG} of {}, and \
+             restart it:\n  peer.address={}\n\n",
+            first.name(),
+            first.address(first.peer_port)
+        ),
+        _ => String::new(),
+    };
+    format!(
+        "Wrote {path}.\n\
+         \n\
+         {restart}\
+         Start the new node:\n\
+         {start}",
+        path = directory.join(node.name()).display(),
         start = start(node, nodes, flags, directory).trim_end(),
     )
 }

@@ -46,9 +46,11 @@ pub fn resolve(
     if has_list(VOTERS) || has_list(bootstrap::KEY) {
         return match seed.or(address) {
             None => Ok(None),
-            Some(_) => Err(Failure::usage(
-                "--join and --peer-address replace the list of nodes: omit them, or --peers",
-            )),
+            Some(_) => Err(Failure::usage(format!(
+                "--join and --peer-address replace the list of nodes: omit them, or --peers \
+                 ({VOTERS} or {} in a file)",
+                bootstrap::KEY
+            ))),
         };
     }
     let is_foreign =
