@@ -227,7 +227,7 @@ impl Subject {
     }
 }
 
-/// Formats the results as a Markdown table for the README.
+/// Formats the results as a Markdown table.
 fn table(losses: &[(String, Toll)]) -> String {
     let mut out = String::from(
         "| broker | power cuts | records acknowledged | of them lost | cuts with other harm |\n\

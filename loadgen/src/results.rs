@@ -91,7 +91,7 @@ const SCHEDULE: [(&str, Participants); 33] = [
     ("linkedin-peak", Participants::ThalwegOnly),
 ];
 
-/// The preset of the README's chart of latency over time.
+/// The preset of the chart of latency over time.
 const PICTURED: &str = "steady-2m";
 /// The name in `--presets` for the rows of the README's table. Its other defaults keep the command
 /// within an hour, even if every warm-up reaches its limit.

@@ -142,7 +142,7 @@ pub fn compose(directory: &Path) -> Result<String, String> {
     Ok(out)
 }
 
-/// Draws the README's chart into `out` from the runs in `directory`, if they include its preset.
+/// Draws the chart of latency over time into `out`, if the runs in `directory` include its preset.
 ///
 /// # Errors
 /// A file cannot be read, parsed or written.
@@ -409,9 +409,12 @@ impl PresetResults {
             if at > 0 && COLUMNS.iter().all(|it| value(it) == "-") {
                 continue;
             }
-            let ratio = |pair| match self.comparison.ratio(pair, *figure) {
-                Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.min, it.max),
-                None => "-".to_string(),
+            let ratio = |pair: [_; 2]| match self.comparison.ratio(pair, *figure) {
+                // A ratio to a figure that rounds to zero shows only noise.
+                Some(it) if value(pair[1]) != "0.00" => {
+                    format!("{:.2} [{:.2} .. {:.2}]", it.median, it.min, it.max)
+                }
+                _ => "-".to_string(),
             };
             let [thalweg, relaxed, kafka, flushed] = COLUMNS;
             rows.push(vec![
