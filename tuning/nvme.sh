@@ -12,11 +12,8 @@
 #          The write cache stays as it is: the broker flushes it, and `write through` on a disk
 #          whose cache is volatile switches the flushes off, and with them durability.
 # Undo     ./nvme.sh DISK undo   (the scheduler that was there, and no timer if there was none)
-# Gained   scheduler: nothing that can be told from noise. Durable writes, O_DIRECT and O_DSYNC, 12
-#          alternations of 0.7 s with the order turned round each time, while other programs used
-#          the disk: mq-deadline took, by the median of the ratios, 0.90 times (4 KiB), 1.17 (64
-#          KiB), 1.20 (256 KiB) and 1.14 times (1 MiB) as long as none, and single ratios went from
-#          0.05 to 21. Measure on a quiet machine before you believe in it.
+# Gained   scheduler: nothing that could be told from noise, on a disk that other programs used too.
+#          Measure on a quiet machine before you rely on it.
 #          Discard: not measured; the disk is shared.
 #
 # usage: ./nvme.sh DISK [undo]     e.g. ./nvme.sh nvme0n1
