@@ -206,7 +206,8 @@ impl BrokerKey {
     }
 }
 
-/// Keys that Kafka does not have.
+/// The keys that Kafka does not have, among those in tables that also hold Kafka's. A new field in
+/// `BrokerKey` would break the programs that construct or destructure that released struct.
 const THALWEG_KEYS: [&str; 23] = [
     "allow.buffered",
     "cache.bytes",
