@@ -86,7 +86,7 @@ impl Site {
         let broker = command.stderr(log).spawn().expect("it runs");
         self.brokers.push(broker);
         self.check(&format!(
-            "cluster status --wait 2m --command-config {ADMIN}"
+            "cluster status --wait 30s --command-config {ADMIN}"
         ));
     }
 
