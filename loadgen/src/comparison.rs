@@ -51,7 +51,10 @@ pub const PRODUCERS: Figure = Figure {
 };
 pub const WARM_UP: Figure = Figure {
     name: "warm-up s",
-    of: |it| Some(it.conditions.warm_up?.seconds),
+    of: |it| {
+        let steady_state = it.conditions.steady_state.map(|it| it.seconds);
+        steady_state.or(it.conditions.warm_up.map(|it| it.seconds))
+    },
 };
 pub const COMPILER: Figure = Figure {
     name: "% of broker CPU in the JIT compiler",
@@ -189,6 +192,18 @@ pub const DISK_BYTES: Figure = Figure {
     name: "disk bytes per byte",
     of: |it| it.broker.disk_bytes_per_byte,
 };
+pub const DAILY_WRITES: Figure = Figure {
+    name: "TB written per day",
+    of: |it| it.broker.terabytes_per_day,
+};
+pub const SPACE: Figure = Figure {
+    name: "disk space per byte",
+    of: |it| it.broker.space_per_byte,
+};
+pub const IDLE: Figure = Figure {
+    name: "% idle on the broker's CPUs",
+    of: |it| Some(100.0 * it.conditions.idle_share?),
+};
 pub const OF_FLUSHED: Figure = Figure {
     name: "% of the device's flushed rate",
     of: |it| Some(100.0 * it.shares?.produced_of_flushed?),
@@ -206,7 +221,7 @@ pub const P99_OF_FLUSH: Figure = Figure {
     of: |it| it.shares?.p99_of_flush,
 };
 
-const ALL: [Figure; 38] = [
+const ALL: [Figure; 41] = [
     PARTITION_REPLAY,
     PARTITION_REPLAY_BYTES,
     TOPIC_REPLAY,
@@ -232,6 +247,7 @@ const ALL: [Figure; 38] = [
     STEERED,
     BROKER_CPU,
     BROKER_CORES,
+    IDLE,
     WARM_UP,
     COMPILER,
     CLIENT_CPU,
@@ -239,6 +255,8 @@ const ALL: [Figure; 38] = [
     GROWTH,
     FLUSHES,
     DISK_BYTES,
+    DAILY_WRITES,
+    SPACE,
     READ_BYTES,
     EXPIRED,
     OF_FLUSHED,

@@ -4,6 +4,7 @@
 //! and plots. Start reading at `command`.
 
 mod address;
+mod affinity;
 mod broker_spec;
 mod command;
 mod comparison;
@@ -26,6 +27,7 @@ mod html;
 mod java;
 mod kills;
 mod observer;
+mod record_times;
 mod replay;
 mod report;
 mod results;
@@ -37,6 +39,8 @@ mod settings;
 mod settle;
 mod setup;
 mod smoke;
+mod space;
+mod steady_state;
 mod sweep;
 mod timeline;
 mod values;

@@ -42,6 +42,9 @@ struct Shard {
     group_bytes: f64,
     is_sorting: bool,
     sort_due_bytes: f64,
+    sorted_segments: f64,
+    zeroed_bytes: f64,
+    spare_bytes: f64,
 }
 
 /// A shard's longest turn in the measured phase, during which it served nothing else.
@@ -136,8 +139,22 @@ impl MetricsSample {
         sorting.map(|shard| shard.sort_due_bytes).sum()
     }
 
+    /// Returns whether every shard has a sorted segment.
+    pub fn has_sorted_everywhere(&self) -> bool {
+        self.shards.values().all(|it| it.sorted_segments > 0.0)
+    }
+
+    pub fn zeroed_bytes(&self) -> f64 {
+        self.shards.values().map(|it| it.zeroed_bytes).sum()
+    }
+
+    /// Returns the disk space that is allocated for later writes.
+    pub fn spare_bytes(&self) -> f64 {
+        self.shards.values().map(|it| it.spare_bytes).sum()
+    }
+
     /// Parses the Prometheus text format, skipping the series that the report does not use.
-    fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let mut shards: BTreeMap<u16, Shard> = BTreeMap::new();
         let mut stages = StageTotals::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -159,6 +176,11 @@ impl MetricsSample {
                 "thalweg_journal_written_bytes_total" => shard.group_bytes = value,
                 "thalweg_journal_sorting" => shard.is_sorting = value > 0.0,
                 "thalweg_journal_sort_due_bytes" => shard.sort_due_bytes = value,
+                "thalweg_journal_sorted_segments" => shard.sorted_segments = value,
+                "thalweg_journal_zeroed_bytes_total" => shard.zeroed_bytes = value,
+                "thalweg_journal_disk_bytes" if label(labels, "kind") == Some("spare") => {
+                    shard.spare_bytes = value;
+                }
                 "thalweg_turn_seconds_bucket" => {
                     let bound = label(labels, "le").and_then(|le| le.parse().ok());
                     shard.turns.extend(bound.map(|bound: f64| (bound, value)));

@@ -9,18 +9,24 @@ use std::{fs, io};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use thalweg_client::Connector;
-use thalweg_load::{Latencies, Length, Observer, Outcome, Replay, Tick};
+use thalweg_load::{Latencies, Length, Observer, Outcome, RecordTimes, Replay, Tick};
 
-pub use cpu::{JvmSample, StealSample};
+pub use cpu::{IdleSample, JvmSample, StealSample};
 
 use crate::brokers::Nodes;
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};
 use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
-use crate::replay::{ReplayReport, evict, wait_for_sorter};
+use crate::record_times::RecordTimesFile;
+use crate::replay::{Primer, ReplayReport, evict, wait_for_sorter};
 use crate::report::Report;
 use crate::settle::settle;
+use crate::space::used_bytes;
+use crate::steady_state::SteadyStateWait;
 use crate::timeline::TimelineRecorder;
+
+/// With fewer bytes of records, the files that any broker has would decide its space per byte.
+const SPACE_MEASURED_BYTES_MIN: u64 = 16 << 20;
 
 /// The sources for sampling a broker on this machine.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +52,14 @@ pub struct RunObserver<'a> {
     /// What the broker had read from disks when the current replay began.
     read_before_replay: Option<u64>,
     replays: Vec<ReplayReport>,
+    /// The load that the broker serves before each replay.
+    pub primer: Option<Primer>,
+    pub steady_state: Option<SteadyStateWait>,
+    pub record_times: Option<&'a mut RecordTimesFile>,
+    /// The broker's disk space before the run and after it.
+    space: [Option<f64>; 2],
+    /// The bytes that were acknowledged so far, in all phases.
+    produced_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -56,6 +70,7 @@ pub struct Samples {
     pub metrics: Option<MetricsSample>,
     pub jvm: Option<JvmSample>,
     pub steal: Option<StealSample>,
+    pub idle: Option<IdleSample>,
     /// The bytes that the broker has read from disks, not from the page cache.
     pub read_bytes: Option<u64>,
     /// Number of brokers killed so far.
@@ -63,6 +78,10 @@ pub struct Samples {
 }
 
 impl LocalBroker {
+    fn space(&self) -> Option<f64> {
+        used_bytes(self.data.as_deref()?, self.metrics.as_ref())
+    }
+
     /// Returns a note for reports if several brokers share this machine's cores.
     pub fn shared_cores(&self) -> Option<String> {
         let brokers = self.pids.len();
@@ -80,6 +99,7 @@ impl<'a> RunObserver<'a> {
             bar.set_style(style);
         }
         Self {
+            space: [local.space(), None],
             local,
             killer,
             bar,
@@ -90,6 +110,10 @@ impl<'a> RunObserver<'a> {
             restarted: None,
             read_before_replay: None,
             replays: Vec::new(),
+            primer: None,
+            steady_state: None,
+            record_times: None,
+            produced_bytes: 0,
         }
     }
 
@@ -114,12 +138,30 @@ impl<'a> RunObserver<'a> {
         let resident = self.after.broker.map(resident_mib);
         let timeline = self.timeline.take().filter(|_| outcome.holds());
         self.replays.retain(|_| outcome.holds());
-        Report {
+        let steady_state = self.steady_state.and_then(|mut wait| {
+            if wait.result.is_none() {
+                wait.judge([&self.before, &self.after].map(|it| it.metrics.as_ref()));
+            }
+            wait.result
+        });
+        let space = self.space_per_byte();
+        let mut report = Report {
             replays: std::mem::take(&mut self.replays),
             timeline: timeline.map(|it| it.finish(resident)).unwrap_or_default(),
             shared_cores: self.local.shared_cores(),
             ..Report::new(name, broker, outcome, self.finish())
-        }
+        };
+        report.conditions.steady_state = steady_state;
+        let has_all_records = outcome.holds() && report.ledger.expired_share().is_none();
+        report.broker.space_per_byte = space.filter(|_| has_all_records);
+        report
+    }
+
+    /// Returns by how much the broker's disk space has grown for each byte that was produced.
+    fn space_per_byte(&self) -> Option<f64> {
+        let grown = self.space[1]? - self.space[0]?;
+        let is_enough = self.produced_bytes >= SPACE_MEASURED_BYTES_MIN && grown > 0.0;
+        is_enough.then(|| grown / self.produced_bytes as f64)
     }
 
     /// Returns the samples from the start and the end of the measured phase.
@@ -145,6 +187,7 @@ impl<'a> RunObserver<'a> {
             metrics: metrics.and_then(Result::ok),
             jvm: JvmSample::of(&self.local.pids),
             steal: StealSample::now(),
+            idle: IdleSample::of(&self.local.pids),
             read_bytes: read_bytes(&self.local.pids),
         }
     }
@@ -170,6 +213,20 @@ impl Observer for RunObserver<'_> {
         self.bar.tick();
     }
 
+    fn is_warm(&mut self) -> bool {
+        let seconds = self.last.0.as_secs_f64();
+        self.steady_state.as_mut().is_none_or(|wait| {
+            let metrics = self.local.metrics.as_ref().and_then(|it| it.read().ok());
+            wait.observe(seconds, metrics.as_ref())
+        })
+    }
+
+    fn records_sampled(&mut self, records: &[RecordTimes]) {
+        if let Some(file) = &mut self.record_times {
+            file.add(records);
+        }
+    }
+
     fn measuring_begins(&mut self) {
         // Only now is the broker sure to have written its data files.
         if self.local.data.is_none() {
@@ -182,6 +239,7 @@ impl Observer for RunObserver<'_> {
         if let Some(killer) = self.killer.as_mut().filter(|_| tick.measuring) {
             killer.poll();
         }
+        self.produced_bytes = tick.produced_bytes;
         let line = self.line(tick);
         self.bar.set_message(line);
         self.bar.tick();
@@ -204,11 +262,15 @@ impl Observer for RunObserver<'_> {
                     eprintln!("loadgen: the replay may read unsorted segments: {error}")
                 });
             }
+            self.space[1] = self.local.space();
         }
         self.stage("emptying the caches");
         if let Some((nodes, connector)) = &mut self.restarted {
             nodes.restart_cleanly(connector).map_err(io::Error::other)?;
             self.local.pids = nodes.pids();
+        }
+        if let Some(primer) = &self.primer {
+            primer.run()?;
         }
         if let Some(data) = &self.local.data {
             evict(data)?;
@@ -226,6 +288,7 @@ impl Observer for RunObserver<'_> {
 
     fn measuring_ends(&mut self) {
         self.after = self.sample();
+        self.space[1] = self.local.space();
         if let Some(killer) = &mut self.killer {
             killer.end();
         }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::{Deserialize, Serialize};
-use thalweg_load::Replay;
+use thalweg_base::ByteCount;
+use thalweg_client::Connector;
+use thalweg_load::{Length, Observer, Options, Plan, Replay, Workload, run_with};
 
 use crate::metrics::MetricsUrl;
 use crate::report::{grouped, time};
@@ -19,6 +21,40 @@ const COLD_BYTES_PER_BYTE_MIN: f64 = 0.8;
 /// A sorter that makes no progress for this long is not waited for.
 const SORTER_TIMEOUT: Duration = Duration::from_secs(60);
 const SORTER_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What a broker serves of another topic before each replay.
+const PRIMER_FILL: ByteCount = ByteCount::mib(16);
+const PRIMER_TIME: Duration = Duration::from_millis(300);
+
+/// A short load on another topic. A broker that has just started would otherwise load its code and
+/// allocate its first memory during the replay, which takes longer than a partition's records.
+pub struct Primer {
+    plan: Plan,
+    connector: Connector,
+}
+
+impl Primer {
+    pub fn of(replayed: &Plan, connector: &Connector) -> Self {
+        let mut plan = Plan::new(replayed.address, &format!("{}-primer", replayed.topic));
+        plan.workload = Workload::Consume;
+        plan.consumers = 1;
+        plan.replicas = replayed.replicas;
+        plan.acks = replayed.acks;
+        plan.fill = PRIMER_FILL;
+        plan.warm_up = Duration::ZERO;
+        plan.length = Length::Time(PRIMER_TIME);
+        let connector = connector.clone();
+        Self { plan, connector }
+    }
+
+    pub fn run(&self) -> io::Result<()> {
+        struct Unobserved;
+        impl Observer for Unobserved {}
+        let options = Options::default();
+        let ran = run_with(&self.plan, options, &self.connector, &mut Unobserved);
+        ran.map(drop).map_err(io::Error::other)
+    }
+}
 
 /// One read from the log start to the log end.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -1,6 +1,5 @@
 //! One run from the command line: settings to plan, plan to outcome, outcome to report.
 
-mod affinity;
 mod files;
 pub mod provenance;
 
@@ -10,13 +9,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use thalweg_client::Connector;
-use thalweg_load::{Options, Outcome, Plan, run_with};
+use thalweg_load::{Options, Outcome, Plan, Workload, run_with};
 
-pub use affinity::pin;
 pub use files::{Session, Subject, write, write_with};
 pub use provenance::{machine_and_date, origin};
 
 use crate::address::Address;
+use crate::affinity::pin;
 use crate::comparison::{BrokerRuns, Comparison};
 use crate::external::first_responsive;
 use crate::failure::Failure;
@@ -26,6 +25,8 @@ use crate::numbers::parse_percent;
 use crate::observer::{LocalBroker, RunObserver};
 use crate::output::Output;
 use crate::presets::{PRESETS, Preset};
+use crate::record_times::RecordTimesFile;
+use crate::replay::Primer;
 use crate::report::{Report, warnings_of};
 use crate::search::{Search, SearchArguments};
 use crate::security::CommandConfig;
@@ -82,6 +83,10 @@ pub struct RunArguments {
     /// stall of each shard, the share of steered requests and their time per stage are reported
     #[arg(long, value_name = "URL", value_parser = MetricsUrl::parse)]
     pub broker_metrics: Option<MetricsUrl>,
+    /// Write when every 16th consumed record was due and received, as CSV in seconds of
+    /// CLOCK_MONOTONIC; needs a fixed rate and tailing consumers
+    #[arg(long, value_name = "FILE", conflicts_with = "max_p99")]
+    pub record_times: Option<PathBuf>,
     /// Output of `loadgen limits --json`, to print results relative to those limits. Otherwise,
     /// with --broker-data, the device is measured for two seconds before and after the run, and the
     /// better result is used
@@ -109,9 +114,8 @@ impl RunArguments {
     pub fn run(self, workload: Option<Kind>) -> Result<(), Failure> {
         let (name, settings) = self.settings(workload)?;
         self.output.check()?;
-        let local = self.local_broker();
         // Scrape once before the run, so that a wrong URL fails early.
-        local.metrics.as_ref().map(MetricsUrl::read).transpose()?;
+        (self.broker_metrics.as_ref().map(MetricsUrl::read)).transpose()?;
         let connector = &self.security.read()?.connector;
         let address = first_responsive(&self.broker, connector)?.socket;
         if let Some(search) = self.search.search(&settings, address)? {
@@ -134,8 +138,7 @@ impl RunArguments {
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
         self.announce_defaults(&settings);
-        let (mut report, outcome) =
-            measure(&name, &broker, &plan, connector, settings.options(), local)?;
+        let (mut report, outcome) = self.measure(&name, &broker, &plan, connector, &settings)?;
         drop(pinned);
         let machine = self.machine_after(before)?;
         if let Some(machine) = &machine {
@@ -160,6 +163,31 @@ impl RunArguments {
         // The figures of a preset's small size mean nothing, and neither does its rate.
         let tolerance = (!self.smoke).then_some(self.rate_tolerance);
         report.check(settings.options().batching, tolerance)
+    }
+
+    /// Runs the plan, and writes the file of `--record-times`.
+    fn measure(
+        &self,
+        name: &str,
+        broker: &str,
+        plan: &Plan,
+        connector: &Connector,
+        settings: &Settings,
+    ) -> Result<(Report, Outcome), String> {
+        let (mut options, local) = (settings.options(), self.local_broker());
+        let Some(path) = &self.record_times else {
+            return measure(name, broker, plan, connector, options, local);
+        };
+        if plan.workload != Workload::Both || plan.rate.is_none() || plan.backlog.0 > 0 {
+            return Err("--record-times needs --workload both, --rate and no --backlog".to_owned());
+        }
+        let failed = |error| format!("--record-times: {}: {error}", path.display());
+        let mut file = RecordTimesFile::create(path).map_err(failed)?;
+        let mut watch = RunObserver::new(local, None);
+        (options.samples_records, watch.record_times) = (true, Some(&mut file));
+        let measured = measure_with(name, broker, plan, connector, options, watch)?;
+        file.finish().map_err(failed)?;
+        Ok(measured)
     }
 
     /// Runs each step of a search on a new topic.
@@ -303,6 +331,7 @@ pub fn measure_with(
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     watch.plan(plan.length);
+    watch.primer = options.replays.then(|| Primer::of(plan, connector));
     let outcome =
         run_with(plan, options, connector, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {

@@ -17,6 +17,7 @@ pub use saturation::Saturation;
 pub use target::Target;
 pub use warm_up::WarmUp;
 
+use crate::affinity::{check_available, pin};
 use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
 use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg};
 use crate::external::ExternalBroker;
@@ -107,6 +108,12 @@ pub struct BrokerArguments {
     /// Thalweg's cores; all if not given
     #[arg(long)]
     cores: Option<usize>,
+    /// The CPUs of the brokers that loadgen starts, such as 2,3; all if not given
+    #[arg(long, value_name = "CPUS", value_delimiter = ',')]
+    broker_cpus: Option<Vec<usize>>,
+    /// The CPUs of the clients; all if not given
+    #[arg(long, value_name = "CPUS", value_delimiter = ',')]
+    client_cpus: Option<Vec<usize>>,
     /// Kafka's version, fetched by Maven if it is not there
     #[arg(long, default_value = KAFKA_VERSION)]
     kafka_version: String,
@@ -121,6 +128,11 @@ pub struct BrokerArguments {
     /// running broker without `pid=` [default: 300]
     #[arg(long, value_parser = parse_seconds)]
     kafka_warm_up: Option<f64>,
+    /// The most seconds for which Thalweg runs a keyed load at a fixed rate before each
+    /// measurement; 0 for none, as with --warm-up 0. The warm-up ends when it sorts segments and
+    /// reuses its files [default: 120]
+    #[arg(long, value_parser = parse_seconds)]
+    thalweg_warm_up: Option<f64>,
     /// Whether the user has chosen the number of producers, so that no probe may raise it.
     #[arg(skip)]
     pub keeps_producers: bool,
@@ -158,6 +170,10 @@ impl BrokerArguments {
     /// Checks that every broker can take part, before any is started or measured.
     pub fn check(&self) -> Result<(), String> {
         self.kills.check(self.nodes)?;
+        for (flag, cpus) in [("broker", &self.broker_cpus), ("client", &self.client_cpus)] {
+            let checked = cpus.as_deref().map_or(Ok(()), check_available);
+            checked.map_err(|error| format!("--{flag}-cpus: {error}"))?;
+        }
         let connector = &self.security.read()?.connector;
         for spec in self.specs()? {
             match spec {
@@ -192,8 +208,10 @@ impl BrokerArguments {
         }
         for target in &mut targets {
             target.client_program.clone_from(&self.client_program);
+            target.client_cpus.clone_from(&self.client_cpus);
             target.flags = PreparationFlags {
                 warm_up_seconds_max: self.kafka_warm_up,
+                steady_state_seconds_max: self.thalweg_warm_up,
                 keeps_producers: self.keeps_producers,
             };
         }
@@ -202,6 +220,7 @@ impl BrokerArguments {
 
     fn started(&self, started: &StartedBroker) -> Result<Target, String> {
         let name = &started.name;
+        let _pinned = pin(self.broker_cpus.as_deref())?;
         match started.kind {
             BrokerKind::Thalweg
             | BrokerKind::ThalwegNode
@@ -283,13 +302,18 @@ impl BrokerArguments {
                 other.name()
             ));
         }
+        let _pinned = pin(self.broker_cpus.as_deref())?;
         let one = |cores: &usize| {
             let name = match cores {
                 1 => "one-core",
                 2 => "two-cores",
                 _ => "more-cores",
             };
-            self.thalweg(&StartedBroker::new(name, BrokerKind::Thalweg), Some(*cores))
+            let started = StartedBroker::new(name, BrokerKind::Thalweg);
+            Ok(Target {
+                client_cpus: self.client_cpus.clone(),
+                ..self.thalweg(&started, Some(*cores))?
+            })
         };
         cores.iter().map(one).collect()
     }
@@ -317,6 +341,7 @@ impl BrokerArguments {
         Ok(Target {
             client,
             client_program: None,
+            client_cpus: None,
             is_measured: data.zip(self.data_dir.as_deref()).is_some_and(is_same),
             flags: PreparationFlags::default(),
             preparation: None,

@@ -34,7 +34,7 @@ pub fn run_as(
     let options = Options {
         batching: Batching::Fixed,
         scope,
-        replays: false,
+        ..Options::default()
     };
     run_with(plan, options, connector, observer)
 }

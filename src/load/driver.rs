@@ -140,6 +140,9 @@ impl<'a> RunDriver<'a> {
             self.wait(observer, after(FIRST_BATCHES_TIMEOUT), || {
                 is_over() || is_warm(&job)
             });
+            while !is_over() && !observer.is_warm() {
+                self.wait(observer, after(PACE_EVERY), is_over);
+            }
             if matches!(plan.workload, Workload::Produce | Workload::Both) {
                 shared.advance(Phase::Drain);
                 self.wait(observer, after(DRAIN_TIMEOUT), || {
@@ -214,6 +217,7 @@ impl<'a> RunDriver<'a> {
             Workload::Produce | Workload::Both | Workload::EndToEnd => &produced,
         };
         self.record_p99(timed.as_ref(), now_ns, observer);
+        observer.records_sampled(&shared.consumed.take_sampled());
         let recent = consumed.or(produced);
         let tick = Tick {
             since_begun: Duration::from_nanos(now_ns),

@@ -67,7 +67,7 @@ pub use error::{LoadError, error_name};
 pub use groups::GroupOutcome;
 pub use guarantees::{Durability, Guarantees};
 pub use ledger::Verdict;
-pub use measure::{Latencies, Side};
+pub use measure::{Latencies, RecordTimes, Side};
 pub use options::{Batching, Options};
 pub use plan::{Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};

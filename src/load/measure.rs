@@ -22,6 +22,16 @@ const SHOW_EVERY_NS: u64 = 100_000_000;
 /// Maximum number of recent latencies published individually. Merging a histogram visits all its
 /// buckets, which is too expensive for each of a thousand mostly idle connections.
 const SAMPLES_MAX: usize = 64;
+/// One in this many records has its times reported, if that is wanted.
+const RECORDS_PER_SAMPLE: usize = 16;
+
+/// When a record was due at its producer, and when its consumer received it.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RecordTimes {
+    pub due: Instant,
+    pub received: Instant,
+}
 
 /// The phase of a run: warm-up, an optional baseline without consumers, measurement, and stop.
 /// Workers check it on each response.
@@ -64,6 +74,8 @@ pub struct Meter {
     records: AtomicU64,
     bytes: AtomicU64,
     recent: Mutex<Option<Latencies>>,
+    pub samples_records: bool,
+    sampled: Mutex<Vec<RecordTimes>>,
 }
 
 /// The produce or consume statistics of a run's measurement phase.
@@ -100,6 +112,8 @@ pub struct Tally<'a> {
     recent: Latencies,
     shown_ns: u64,
     reply_ns: u64,
+    /// The number of records before the next one whose times are reported.
+    unsampled: usize,
     /// The run's phase at the last response.
     phase: Phase,
 }
@@ -187,6 +201,11 @@ impl Meter {
         lock(&self.recent).take()
     }
 
+    /// Takes the records that were sampled since the last call.
+    pub fn take_sampled(&self) -> Vec<RecordTimes> {
+        std::mem::take(&mut lock(&self.sampled))
+    }
+
     fn publish(&self, samples: &[(u64, u64)], more: &Latencies) {
         let mut recent = lock(&self.recent);
         let recent = recent.get_or_insert_with(|| Latencies::new_from(more));
@@ -249,6 +268,7 @@ impl<'a> Tally<'a> {
             recent: latencies(2),
             shown_ns: now,
             reply_ns: now,
+            unsampled: 0,
             phase: shared.phase(),
         }
     }
@@ -314,6 +334,9 @@ impl<'a> Tally<'a> {
     /// Records the latency from each of `due_us` until `now_ns`. A shared sample has the latency of
     /// its oldest record. One sample per record took a fifth of a core at 2 M records/s.
     pub fn latencies_since(&mut self, mut due_us: &[u32], now_ns: u64) {
+        if self.meter.samples_records {
+            self.sample_records(due_us, now_ns);
+        }
         while let Some(oldest) = due_us.first() {
             let ns = waited_ns(*oldest, now_ns);
             let within_us = (ns / SAMPLE_PRECISION / 1_000) as u32;
@@ -322,6 +345,16 @@ impl<'a> Tally<'a> {
             self.latency(ns, count as u64);
             due_us = &due_us[count..];
         }
+    }
+
+    fn sample_records(&mut self, due_us: &[u32], now_ns: u64) {
+        let received = self.shared.started + Duration::from_nanos(now_ns);
+        while let Some(due_us) = due_us.get(self.unsampled) {
+            let due = received - Duration::from_nanos(waited_ns(*due_us, now_ns));
+            lock(&self.meter.sampled).push(RecordTimes { due, received });
+            self.unsampled += RECORDS_PER_SAMPLE;
+        }
+        self.unsampled -= due_us.len();
     }
 
     /// Records by how much the generator itself delayed a request.
@@ -381,6 +414,25 @@ mod tests {
             let exact = 5_000_000 - u64::from(due_us) * 1_000;
             assert!((exact..exact + exact / 100).contains(&found), "{due_us}");
         }
+    }
+
+    #[test]
+    fn every_sixteenth_record_is_sampled_however_the_responses_divide_them() {
+        let mut shared = Shared::new();
+        shared.consumed.samples_records = true;
+        let mut tally = Tally::new(&shared, &shared.consumed);
+        let due_us = Vec::from_iter(0..50);
+
+        for response in due_us.chunks(7) {
+            tally.latencies_since(response, 100_000);
+        }
+
+        let waited_us = |it: &RecordTimes| (it.received - it.due).as_micros();
+        let sampled = shared.consumed.take_sampled();
+        assert_eq!(
+            Vec::from_iter(sampled.iter().map(waited_us)),
+            [100, 84, 68, 52]
+        );
     }
 
     #[test]

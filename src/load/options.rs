@@ -28,6 +28,8 @@ pub struct Options {
     /// Whether the run ends with two cold reads of what it has produced: of one partition, and then
     /// of all. See `Observer::before_replay`.
     pub replays: bool,
+    /// Whether tailing consumers report every 16th record: see `Observer::records_sampled`.
+    pub samples_records: bool,
 }
 
 impl Default for Options {
@@ -36,6 +38,7 @@ impl Default for Options {
             batching: Batching::Java,
             scope: WindowScope::Leader,
             replays: false,
+            samples_records: false,
         }
     }
 }

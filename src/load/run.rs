@@ -16,7 +16,7 @@ use super::follow::{Brokers, ends};
 use super::groups::{GroupOutcome, GroupResults, GroupTask};
 use super::guarantees::Guarantees;
 use super::ledger::{Ledger, ReadHistory, Verdict};
-use super::measure::{Latencies, Phase, Shared, Side};
+use super::measure::{Latencies, Phase, RecordTimes, Shared, Side};
 use super::producer::ProducerResult;
 use super::rate::rate_kept;
 use super::records::KeySpread;
@@ -47,11 +47,18 @@ pub struct Tick {
 /// Callbacks for a run's progress, used for example to sample the broker around the measurement.
 pub trait Observer {
     fn stage(&mut self, _what: &str) {}
+    /// Returns whether the warm-up may end. It is asked every second, from the plan's time on.
+    fn is_warm(&mut self) -> bool {
+        true
+    }
     fn measuring_begins(&mut self) {}
     fn tick(&mut self, _tick: &Tick) {}
     /// Receives the latencies of about one second, and its end since the measurement began. They
     /// are the producers', unless the run only consumes. A second without responses is skipped.
     fn second_measured(&mut self, _at: Duration, _latencies: &Latencies) {}
+    /// Receives the times of the records that were sampled since the last call, with
+    /// `Options::samples_records`.
+    fn records_sampled(&mut self, _records: &[RecordTimes]) {}
     fn measuring_ends(&mut self) {}
     /// Empties the broker's caches before each read of `Options::replays`. The broker may be
     /// restarted at its address.
@@ -222,7 +229,8 @@ fn run_workload(
         .map(|connection| connection.map(Connection::into_stream))
         .collect::<Result<_, _>>()?;
 
-    let shared = Shared::new();
+    let mut shared = Shared::new();
+    shared.consumed.samples_records = options.samples_records;
     let job = Job {
         plan,
         batches,

@@ -60,7 +60,7 @@ def check_foreign_record(node, relay, command):
 def check_table(thalweg, loadgen, fixed_rate, folder):
     command = [LOADGEN_SOURCE / "cross-check", "--pipeline", loadgen, folder, *TINY,
                "--seconds", "2", "--franz-go", fixed_rate, "--thalweg-bin", thalweg,
-               "--cache-bytes", "64MiB"]
+               "--cache-bytes", "64MiB", "--thalweg-warm-up", "0"]
 
     table = subprocess.check_output(command, text=True, timeout=2 * RUN_TIMEOUT_S)
 

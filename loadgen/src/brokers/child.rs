@@ -13,6 +13,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use thalweg_runtime::probe::free_ports;
 
+use crate::affinity::{cpus_of, pin};
+
 /// A broker that we started. Dropping it kills it.
 pub struct Broker {
     pub name: &'static str,
@@ -23,8 +25,9 @@ pub struct Broker {
     pub data: Option<PathBuf>,
     /// The file with the broker's standard output and error.
     pub log: PathBuf,
-    /// The command line, kept for restarts.
+    /// The command line and the CPUs, kept for restarts.
     command: Command,
+    cpus: Option<Vec<usize>>,
     child: Child,
 }
 
@@ -49,6 +52,7 @@ impl Broker {
             data: None,
             log,
             command,
+            cpus: cpus_of(0),
             child,
         })
     }
@@ -67,6 +71,7 @@ impl Broker {
     /// Waits for the broker to exit, and restarts it on its existing data.
     pub fn restart(&mut self) -> Result<(), String> {
         let _ = self.child.wait();
+        let _pinned = pin(self.cpus.as_deref())?;
         let child = self.command.spawn();
         self.child = child.map_err(|error| format!("{}: {error}", self.name))?;
         Ok(())

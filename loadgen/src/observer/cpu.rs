@@ -1,7 +1,9 @@
-//! Samples the CPU time that distorts a run: that of a JVM's compiler, and the hypervisor's steal.
+//! Samples what distorts a run: a JVM's compiler, the hypervisor's steal, and CPUs that are full.
 
 use std::collections::BTreeMap;
 use std::fs;
+
+use crate::affinity::cpus_of;
 
 /// The names of HotSpot's compiler threads begin with one of these.
 const COMPILER_THREADS: [&str; 3] = ["C1 Compiler", "C2 Compiler", "JVMCI"];
@@ -9,6 +11,8 @@ const COMPILER_THREADS: [&str; 3] = ["C1 Compiler", "C2 Compiler", "JVMCI"];
 const UTIME_FIELD: usize = 11;
 /// The position of steal time in /proc/stat. The guest times after it are also part of user time.
 const STEAL_FIELD: usize = 7;
+/// The positions of idle time and of the wait for I/O, during which a CPU is idle too.
+const IDLE_FIELDS: [usize; 2] = [3, 4];
 
 /// The CPU time of a broker's JVMs since their start, in clock ticks.
 #[derive(Clone, Debug)]
@@ -23,6 +27,14 @@ pub struct JvmSample {
 pub struct StealSample {
     total: u64,
     steal: u64,
+}
+
+/// The time since boot of the CPUs on which a broker may run, in clock ticks.
+#[derive(Clone, Debug)]
+pub struct IdleSample {
+    pub cpus: Vec<usize>,
+    total: u64,
+    idle: u64,
 }
 
 /// The needed fields of the `stat` file of a process or thread.
@@ -77,6 +89,31 @@ impl StealSample {
             total: ticks.get(..=STEAL_FIELD)?.iter().sum(),
             steal: ticks[STEAL_FIELD],
         })
+    }
+}
+
+impl IdleSample {
+    pub fn of(pids: &[u32]) -> Option<Self> {
+        let stat = fs::read_to_string("/proc/stat").ok()?;
+        Self::parse(&stat, cpus_of(*pids.first()?)?)
+    }
+
+    /// Returns the share of these CPUs' time since `before` in which no program used them.
+    pub fn share_since(&self, before: &Self) -> Option<f64> {
+        let idle = self.idle.checked_sub(before.idle)?;
+        share(idle, self.total.checked_sub(before.total)?)
+    }
+
+    fn parse(stat: &str, cpus: Vec<usize>) -> Option<Self> {
+        let (mut total, mut idle) = (0, 0);
+        for cpu in &cpus {
+            let name = format!("cpu{cpu} ");
+            let fields = stat.lines().find_map(|line| line.strip_prefix(&name))?;
+            let ticks: Vec<u64> = fields.split_whitespace().flat_map(str::parse).collect();
+            total += ticks.get(..=STEAL_FIELD)?.iter().sum::<u64>();
+            idle += IDLE_FIELDS.iter().map(|it| ticks[*it]).sum::<u64>();
+        }
+        Some(Self { cpus, total, idle })
     }
 }
 
@@ -135,6 +172,16 @@ mod tests {
 
         assert_eq!(after.compiler_share_since(&before), Some(0.25));
         assert_eq!(after.compiler_share_since(&after), None);
+    }
+
+    #[test]
+    fn only_the_cpus_of_the_broker_count_for_its_idle_time() {
+        let sample = |stat: &str| IdleSample::parse(stat, vec![1]).unwrap();
+        let before = sample("cpu0 0 0 0 0 0 0 0 0\ncpu1 0 0 0 0 0 0 0 0");
+        let after = sample("cpu0 0 0 0 100 0 0 0 0\ncpu1 50 0 30 3 2 0 10 5");
+
+        assert_eq!(after.share_since(&before), Some(0.05));
+        assert!(IdleSample::of(&[std::process::id()]).is_some());
     }
 
     #[test]

@@ -9,6 +9,8 @@ use super::used;
 use crate::metrics::ShardsReport;
 use crate::observer::{Samples, resident_mib};
 
+const SECONDS_PER_DAY: f64 = 86_400.0;
+
 /// The broker's CPU, memory and disk usage in the measured phase of a verified run.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct BrokerReport {
@@ -21,6 +23,12 @@ pub struct BrokerReport {
     pub context_switches_per_second: Option<f64>,
     /// Bytes written to the broker's disk, by all programs, per byte produced.
     pub disk_bytes_per_byte: Option<f64>,
+    /// The same in 10^12 bytes per day, to compare with a disk's endurance.
+    #[serde(default)]
+    pub terabytes_per_day: Option<f64>,
+    /// The disk space per byte produced in the whole run, unless retention has deleted records.
+    #[serde(default)]
+    pub space_per_byte: Option<f64>,
     /// Bytes that the broker read from the disk per byte consumed.
     #[serde(default)]
     pub read_bytes_per_byte: Option<f64>,
@@ -57,6 +65,10 @@ impl BrokerReport {
             resident_mib: after.broker.map(resident_mib),
             context_switches_per_second: switches.map(|it| it / seconds),
             disk_bytes_per_byte: written.filter(|_| produced > 0.0).map(|it| it / produced),
+            terabytes_per_day: written
+                .filter(|_| produced > 0.0)
+                .map(|it| it / seconds * SECONDS_PER_DAY / 1e12),
+            space_per_byte: None,
             read_bytes_per_byte: read.filter(|_| consumed > 0.0).map(|it| it / consumed),
             flushes_per_second: flushes.map(|it| it / seconds),
             flushes_per_acknowledgement: flushes
@@ -100,6 +112,12 @@ impl BrokerReport {
                 out,
                 "  its disk       {bytes}{flushes:.0} flushes/s{each} (by all programs)"
             );
+        }
+        if let Some(terabytes) = self.terabytes_per_day {
+            let _ = writeln!(out, "    written      {terabytes:.2} TB a day");
+        }
+        if let Some(space) = self.space_per_byte {
+            let _ = writeln!(out, "    space        {space:.2} bytes per byte stored");
         }
         if let Some(read) = self.read_bytes_per_byte {
             let _ = writeln!(out, "    read         {read:.2} bytes per byte consumed");

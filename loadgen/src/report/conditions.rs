@@ -7,12 +7,15 @@ use thalweg_base::ByteCount;
 
 use super::Report;
 use crate::observer::Samples;
+use crate::steady_state::SteadyState;
 use crate::targets::{Saturation, WarmUp};
 
 /// The share of steal time from which a run is marked. It is enough to determine a p99.
 const STEAL_SHARE_MARKED: f64 = 0.02;
 /// The share of the JIT compiler from which a run is marked: twice that which ends a warm-up.
 const COMPILER_SHARE_MARKED: f64 = 0.1;
+/// With less idle time than this on its CPUs, a broker's latency is mostly the wait for one.
+const IDLE_SHARE_MIN: f64 = 0.1;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Conditions {
@@ -22,6 +25,11 @@ pub struct Conditions {
     pub compiler_share: Option<f64>,
     /// The broker's warm-up before the first round of this load.
     pub warm_up: Option<WarmUp>,
+    /// Thalweg's warm-up in this round.
+    pub steady_state: Option<SteadyState>,
+    /// The CPUs on which a local broker may run, and their idle share in the measured phase.
+    pub broker_cpus: Option<Vec<usize>>,
+    pub idle_share: Option<f64>,
     /// The search for the number of producers, if a comparison chose it.
     pub saturation: Option<Saturation>,
     /// The `segment.bytes` that was set because the disk is too small for Kafka's default.
@@ -32,7 +40,10 @@ impl Conditions {
     pub(super) fn between(before: &Samples, after: &Samples) -> Self {
         let steal = before.steal.zip(after.steal);
         let jvm = before.jvm.as_ref().zip(after.jvm.as_ref());
+        let idle = before.idle.as_ref().zip(after.idle.as_ref());
         Self {
+            broker_cpus: after.idle.as_ref().map(|it| it.cpus.clone()),
+            idle_share: idle.and_then(|(before, after)| after.share_since(before)),
             steal_share: steal.and_then(|(before, after)| after.share_since(before)),
             compiler_share: jvm.and_then(|(before, after)| after.compiler_share_since(before)),
             ..Self::default()
@@ -42,6 +53,13 @@ impl Conditions {
     pub(super) fn write(&self, out: &mut String) {
         if let Some(warm_up) = &self.warm_up {
             let _ = writeln!(out, "  warm-up        {warm_up}");
+        }
+        if let Some(steady_state) = &self.steady_state {
+            let _ = writeln!(out, "  warm-up        {steady_state}");
+        }
+        if let (Some(cpus), Some(share)) = (&self.broker_cpus, self.idle_share) {
+            let (count, percent) = (cpus.len(), 100.0 * share);
+            let _ = writeln!(out, "  broker's CPUs  {count}, idle for {percent:.0} %");
         }
         if let Some(percent) = self.compiler_share.map(|it| 100.0 * it) {
             let _ = writeln!(out, "  JIT compiler   {percent:.1} % of the broker's CPU");
@@ -77,6 +95,15 @@ impl Report {
         let steal = self.conditions.steal_share;
         if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {
             all.push(format!("{:.0} % of CPU time was steal time", 100.0 * share));
+        }
+        let steady_state = self.conditions.steady_state;
+        all.extend(steady_state.and_then(|it| it.warning()));
+        // A closed loop is meant to use up whatever limits it.
+        let idle = self.rate_wanted.and(self.conditions.idle_share);
+        if let Some(percent) = idle.filter(|it| *it < IDLE_SHARE_MIN).map(|it| 100.0 * it) {
+            all.push(format!(
+                "the broker had no CPU to spare: its CPUs were idle for {percent:.0} %"
+            ));
         }
         let compiler = self.conditions.compiler_share;
         if let Some(share) = compiler.filter(|it| *it >= COMPILER_SHARE_MARKED) {

@@ -373,6 +373,7 @@ impl PresetResults {
                 PUBLISH_P99,
                 PUBLISH_P50,
                 BROKER_CORES,
+                IDLE,
             ],
             REPLAY => vec![
                 PARTITION_REPLAY,
@@ -386,7 +387,7 @@ impl PresetResults {
             _ => vec![RECORDS, PRODUCERS, MEGABYTES, OF_FLUSHED],
         };
         let rate = match self.session.settings.rate {
-            Some(_) => vec![PRODUCED, DISK_BYTES],
+            Some(_) => vec![PRODUCED, DISK_BYTES, DAILY_WRITES, SPACE],
             None if self.is_about_latency() => vec![RECORDS],
             None => Vec::new(),
         };

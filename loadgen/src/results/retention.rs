@@ -1,5 +1,8 @@
 //! Chooses the retention of a published round, so that the broker deletes while it is measured.
 //!
+//! The pipelines of small batches have none. Their users keep records for hours, and a retention of
+//! seconds would spare Thalweg the sorting and Kafka the writing.
+//!
 //! Retention is by size. By time it would go on deleting after the round, and leave nothing to read
 //! back. Kafka keeps its default segments, so it deletes only once a partition has filled one.
 
@@ -8,6 +11,7 @@ use std::net::Ipv4Addr;
 use thalweg_load::Workload;
 
 use crate::settings::Settings;
+use crate::steady_state;
 
 /// The seconds of a fixed rate that are kept. Consumers get more, because a run fails if retention
 /// overtakes them.
@@ -20,8 +24,8 @@ const PARTITIONS_MAX: u64 = 500;
 /// Adds retention to the topic configs, unless the load needs all its records or sets its own.
 pub fn with_retention(mut settings: Settings) -> Settings {
     let plan = settings.plan((Ipv4Addr::LOCALHOST, 0).into(), "");
-    let needs_records =
-        plan.workload == Workload::Consume || plan.backlog.0 > 0 || settings.options().replays;
+    let is_read_later = plan.workload == Workload::Consume || settings.options().replays;
+    let needs_records = is_read_later || plan.backlog.0 > 0 || steady_state::is_pipeline(&plan);
     let is_set = plan.expires() || plan.configs.iter().any(|it| it.0 == "segment.bytes");
     if needs_records || is_set || !(1..=PARTITIONS_MAX).contains(&plan.all_partitions()) {
         return settings;

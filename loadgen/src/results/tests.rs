@@ -36,7 +36,11 @@ fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
 
     let readers = ["fetch-1", "fetch-3", "backlog"];
     let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
-    assert_eq!(without, [&[REPLAY][..], &readers, &large].concat());
+    let pipelines = ["pipeline", "pipeline-5k", "pipeline-200k", "pipeline-java"];
+    assert_eq!(
+        without,
+        [&pipelines[..], &[REPLAY], &readers, &large].concat()
+    );
 }
 
 #[test]

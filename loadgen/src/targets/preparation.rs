@@ -24,6 +24,7 @@ const FILL_BYTES_MAX: u64 = 256 << 20;
 #[derive(Clone, Copy, Default)]
 pub struct PreparationFlags {
     pub warm_up_seconds_max: Option<f64>,
+    pub steady_state_seconds_max: Option<f64>,
     pub keeps_producers: bool,
 }
 
@@ -159,7 +160,7 @@ impl Target {
 }
 
 /// Returns the length of a run that is too short to be a measurement.
-fn trial_seconds(settings: &Settings) -> Option<f64> {
+pub(super) fn trial_seconds(settings: &Settings) -> Option<f64> {
     settings.seconds.filter(|it| *it < MEASUREMENT_SECONDS_MIN)
 }
 

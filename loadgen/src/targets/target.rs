@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use thalweg_load::Outcome;
+use thalweg_load::{Options, Outcome, Plan};
 
-use super::preparation::{Preparation, PreparationFlags};
+use super::preparation::{Preparation, PreparationFlags, trial_seconds};
+use crate::affinity::pin;
 use crate::brokers::Nodes;
 use crate::comparison::BrokerRuns;
 use crate::java::Client;
@@ -15,10 +16,11 @@ use crate::metrics::MetricsUrl;
 use crate::observer::{LocalBroker, RunObserver};
 use crate::perf_tools::PerfTools;
 use crate::report::Report;
-use crate::runs::{self, fresh_topic, pin};
+use crate::runs::{self, fresh_topic};
 use crate::security::ClientProperties;
 use crate::settings::Settings;
 use crate::settle::settle;
+use crate::steady_state::{self, SteadyStateWait};
 
 /// One broker of a comparison, and its runs so far.
 pub struct Target {
@@ -31,6 +33,7 @@ pub struct Target {
     pub(super) client: ClientProperties,
     /// The program that runs the loads in place of their own client.
     pub(super) client_program: Option<PathBuf>,
+    pub(super) client_cpus: Option<Vec<usize>>,
     pub(super) local: LocalBroker,
     /// Whether the measured machine limits apply to this broker.
     pub(super) is_measured: bool,
@@ -64,6 +67,7 @@ impl Target {
             address: nodes.address(),
             client,
             client_program: None,
+            client_cpus: None,
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
@@ -120,6 +124,7 @@ impl Target {
     /// Runs Apache's performance tools in place of our client, and returns their output too.
     pub fn run_tools(&mut self, tools: &PerfTools) -> Result<(Report, String), String> {
         let disk_was_busy = !self.prepare()?;
+        let _pinned = pin(self.client_cpus.as_deref())?;
         let ran = tools.run(self.address, &self.client);
         self.clean_up(u64::MAX)?;
         let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
@@ -194,39 +199,15 @@ impl Target {
         settings: &Settings,
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
-        let options_of = |settings: &Settings| {
-            let mut options = settings.options();
-            options.scope = settings.scope_in_comparison();
-            options
-        };
         let options = options_of(settings);
         if options.replays && kills.kill_every.is_some() {
             return Err("a replay restarts brokers itself: leave out --kill-every".to_owned());
         }
+        let _pinned = pin(settings.pin.as_deref().or(self.client_cpus.as_deref()))?;
+        let mut plan = self.plan(name, settings)?;
+        let wait = self.steady_state_wait(settings, &plan);
         let connector = &self.client.connector;
-        let _pinned = pin(settings.pin.as_deref())?;
-        let settings = match self.started {
-            // `--nodes` has already determined the replication factor.
-            Some(_) => Ok(settings.clone()),
-            None => settings
-                .clone()
-                .on_cluster(self.address, connector, &fresh_topic(name)),
-        };
-        let settings = settings?.resolve_load(|probe| {
-            let plan = probe.plan(self.address, &fresh_topic("probe"));
-            let watch = RunObserver::new(LocalBroker::default(), None);
-            let (report, _) = runs::measure_with(
-                "probe",
-                &self.name,
-                &plan,
-                connector,
-                options_of(probe),
-                watch,
-            )?;
-            report.produced_rate()
-        });
-        let plan = settings?.plan(self.address, &fresh_topic(name));
-        let watch = match self.started.as_mut() {
+        let mut watch = match self.started.as_mut() {
             // Thalweg's cache is its own memory, which only a restart empties.
             Some(nodes) if options.replays && self.is_thalweg => {
                 RunObserver::new(self.local.clone(), None).restarting(nodes, connector)
@@ -237,9 +218,47 @@ impl Target {
                 RunObserver::new(self.local.clone(), killer)
             }
         };
+        watch.steady_state = wait;
         match Client::select(name, self.client_program.as_deref()) {
-            Some(client) => client.measure(name, &self.name, &plan, &self.client, watch),
+            Some(client) => {
+                let fixed = wait.map(|it| it.fixed_warm_up());
+                plan.warm_up = plan.warm_up.max(fixed.unwrap_or_default());
+                client.measure(name, &self.name, &plan, &self.client, watch)
+            }
             None => runs::measure_with(name, &self.name, &plan, connector, options, watch),
         }
     }
+
+    /// Returns the plan of a run, after probing the broker if the rate is a share of its highest.
+    fn plan(&self, name: &str, settings: &Settings) -> Result<Plan, String> {
+        let connector = &self.client.connector;
+        let settings = match self.started {
+            // `--nodes` has already determined the replication factor.
+            Some(_) => Ok(settings.clone()),
+            None => settings
+                .clone()
+                .on_cluster(self.address, connector, &fresh_topic(name)),
+        };
+        let settings = settings?.resolve_load(|probe| {
+            let plan = probe.plan(self.address, &fresh_topic("probe"));
+            let (options, local) = (options_of(probe), LocalBroker::default());
+            let (report, _) = runs::measure("probe", &self.name, &plan, connector, options, local)?;
+            report.produced_rate()
+        });
+        Ok(settings?.plan(self.address, &fresh_topic(name)))
+    }
+
+    /// Returns the wait for Thalweg's steady state, if the run needs one.
+    fn steady_state_wait(&self, settings: &Settings, plan: &Plan) -> Option<SteadyStateWait> {
+        let default = trial_seconds(settings).map_or(steady_state::SECONDS_MAX, |_| 0.0);
+        let seconds_max = self.flags.steady_state_seconds_max.unwrap_or(default);
+        let is_needed = self.is_thalweg && steady_state::is_needed_for(plan) && seconds_max > 0.0;
+        is_needed.then(|| SteadyStateWait::new(seconds_max))
+    }
+}
+
+fn options_of(settings: &Settings) -> Options {
+    let mut options = settings.options();
+    options.scope = settings.scope_in_comparison();
+    options
 }

@@ -1,4 +1,4 @@
-//! Keeps the load generator's threads on the cores of `--pin`.
+//! Keeps the load generator's threads, and the processes that they start, on given CPUs.
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -23,8 +23,26 @@ pub fn pin(cores: Option<&[usize]>) -> Result<Option<Pinned>, String> {
     for core in cores {
         set.set(*core).map_err(|e| format!("core {core}: {e}"))?;
     }
-    sched_setaffinity(Pid::from_raw(0), &set).map_err(|e| format!("cores {cores:?}: {e}"))?;
+    sched_setaffinity(Pid::from_raw(0), &set)
+        .map_err(|error| format!("none of the cores {cores:?} is available: {error}"))?;
     Ok(Some(Pinned(previous)))
+}
+
+/// Fails unless all `cpus` can be used. The kernel silently leaves out the others.
+pub fn check_available(cpus: &[usize]) -> Result<(), String> {
+    let _pinned = pin(Some(cpus))?;
+    let given = cpus_of(0).unwrap_or_default();
+    match cpus.iter().find(|cpu| !given.contains(cpu)) {
+        Some(cpu) => Err(format!("CPU {cpu} is not available")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the CPUs on which a process may run, or this thread if `pid` is 0.
+pub fn cpus_of(pid: u32) -> Option<Vec<usize>> {
+    let set = sched_getaffinity(Pid::from_raw(pid.try_into().ok()?)).ok()?;
+    let cpus = (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true));
+    Some(cpus.collect())
 }
 
 #[cfg(test)]
@@ -32,12 +50,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_cpu_that_does_not_exist_is_refused_also_beside_one_that_does() {
+        let (known, unknown) = (cpus_of(0).unwrap()[0], CpuSet::count() - 1);
+
+        assert_eq!(check_available(&[known]), Ok(()));
+        let error = check_available(&[known, unknown]).unwrap_err();
+        assert_eq!(error, format!("CPU {unknown} is not available"));
+    }
+
+    #[test]
     fn threads_that_are_started_later_are_kept_to_the_given_cores() {
-        let allowed = || {
-            let set = nix::sched::sched_getaffinity(Pid::from_raw(0)).unwrap();
-            let cores = (0..CpuSet::count()).filter(|it| set.is_set(*it) == Ok(true));
-            cores.collect::<Vec<_>>()
-        };
+        let allowed = || cpus_of(0).unwrap();
         let all = allowed();
         let last = *all.last().unwrap();
         // In a thread of its own, so that the other tests keep all cores.
