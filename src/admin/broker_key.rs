@@ -208,7 +208,7 @@ impl BrokerKey {
 
 /// The keys that Kafka does not have, among those in tables that also hold Kafka's. A new field in
 /// `BrokerKey` would break the programs that construct or destructure that released struct.
-const THALWEG_KEYS: [&str; 23] = [
+const THALWEG_KEYS: [&str; 24] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -218,6 +218,7 @@ const THALWEG_KEYS: [&str; 23] = [
     "driver",
     "idle.poll.us",
     "index.cache.bytes",
+    "journal.pack.enable",
     "journal.sort.delay.ms",
     "journal.sort.enable",
     "listener.ids.max",

@@ -156,6 +156,11 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("index.cache.bytes", Long, "134217728")
         .at_least(1 << 20)
         .doc("Memory of each shard for the indexes of sealed segments."),
+    optional("journal.pack.enable", Boolean).doc(
+        "Pack the indexes of sorted segments, which saves 110 bytes per batch. This is journal \
+         format 4, and cannot be undone. Not set: on, unless the data directory was created \
+         without support for it.",
+    ),
     key("journal.sort.delay.ms", Long, "10000")
         .bounds(Between(0, 315_360_000_000))
         .dynamic()

@@ -145,7 +145,7 @@ impl Journal {
             }
         }
         Ok(totals
-            .reason(known, totals.sorted_length(), &rules)
+            .reason(known, totals.sorted_length(footer), &rules)
             .is_some())
     }
 

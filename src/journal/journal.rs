@@ -26,7 +26,6 @@ use super::error::JournalError;
 use super::memory::Memory;
 use super::requests::{
     ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, SearchRequest, Settings, Snapshots,
-    SortSettings,
 };
 use super::scrub::Scrub;
 use super::tickets::Tickets;
@@ -447,20 +446,11 @@ impl Journal {
         writer.write_zeroes(tickets, disk);
     }
 
-    /// Selects the sealed segments to sort by stream or to reclaim; call every few seconds.
-    pub fn sort(&mut self, settings: SortSettings, now: Now) {
-        self.writer.now = now.ticks;
-        (self.writer.activity).observe(now.ticks, self.writer.settings.segment_bytes);
-        self.writer.checkpoints.is_measurement_due = true;
-        let exempt = &self.cleaner.exempt_segments;
-        self.sorter.survey(settings, exempt, &mut self.writer);
-    }
-
     /// Returns whether a read of `stream` at `from` is likely to go to a sorted file. Few long
     /// reads are then much cheaper than many short ones.
     pub fn reads_sorted_file(&self, stream: StreamId, from: Index) -> bool {
         let segment = self.writer.catalog.segment_at(stream, from);
-        segment.is_some_and(|it| it.sorted.is_some() && !it.has_tail_cache_index())
+        segment.is_some_and(|it| it.sorted.is_some())
     }
 
     /// Handles the completion of one of this journal's disk operations.
@@ -521,7 +511,8 @@ impl Journal {
             [files, self.memory.wake_at()]
         };
         let wait = self.space_wait_ends_at();
-        Ticks::earliest([reads, files, memory, wait, self.writer.wake_at()])
+        let sorter = self.sorter.wake_at;
+        Ticks::earliest([reads, files, memory, wait, sorter, self.writer.wake_at()])
     }
 
     /// Starts shutdown: writes, flushes and seals everything staged, then records a clean stop.

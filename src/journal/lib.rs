@@ -26,7 +26,7 @@
 //! - To *seal* a group or a segment is to close it. The empty group that an idle journal writes is
 //!   called a seal too.
 //! - A *footer* is the index at the end of a sealed segment. A *sorted file* replaces that
-//!   segment's groups with its live entries, ordered by stream.
+//!   segment's groups with its live entries, ordered by stream. Its rows are *packed* in format 4.
 //! - The *catalog* is the in-memory map of streams, parts and segments. A *part* summarises one
 //!   stream in one segment, and a *folded part* covers several old ones.
 //! - A *flush claim* is the last flushed group, as a later group or the superblock records it.

@@ -78,18 +78,13 @@ impl Memory {
         let limit = self.growth.tail_without(self.borrowed);
         let unwritten = writer.unwritten_from();
         while writer.cache.bytes() + writer.catalog.index_bytes > limit {
-            let (before, oldest) = (writer.cache.bytes(), writer.cache.oldest());
-            if !writer.cache.pop_before(unwritten) {
+            let before = writer.cache.bytes();
+            let Some(segment) = writer.cache.pop_before(unwritten) else {
                 break;
-            }
-            // A larger cache would only keep more deleted records.
-            let Some(segment) = oldest.and_then(|it| writer.catalog.segments.get(&it.segment))
-            else {
-                continue;
             };
-            self.evicted += before - writer.cache.bytes();
-            if segment.has_tail_cache_index() {
-                writer.catalog.drop_index(segment.number);
+            // A larger cache would only keep more deleted records.
+            if writer.catalog.segments.contains_key(&segment) {
+                self.evicted += before - writer.cache.bytes();
             }
         }
     }

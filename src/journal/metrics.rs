@@ -57,6 +57,14 @@ static MISSES: Metric = Metric::counter(
     "thalweg_cache_misses_total",
     "Reads that had to wait for the disk.",
 );
+static FORMAT: Metric = Metric::gauge(
+    "thalweg_journal_format",
+    "The format of the shard's files: 3 with sorted segments, and 4 once their rows are packed.",
+);
+static ZEROED: Metric = Metric::counter(
+    "thalweg_journal_zeroed_bytes_total",
+    "Zeros written to new files ahead of small write groups. Recycled files need none.",
+);
 static READS: LabelledMetric = Metric::counter(
     "thalweg_journal_reads_total",
     "Disk reads, by who caused them: fetch, catch_up, repair, move, set_aside, compaction, lag, \
@@ -80,7 +88,7 @@ static READ_ON_DEVICE: LabelledMetric = Metric::counter(
 .by(&["reader"]);
 static CACHE: Metric = Metric::gauge(
     "thalweg_cache_bytes",
-    "Memory used by write groups cached for tail reads.",
+    "Memory used by recent records, in write groups or in sorted files.",
 );
 static COLD: Metric = Metric::gauge(
     "thalweg_cache_cold_bytes",
@@ -173,6 +181,8 @@ impl Journal {
         whole(&ENTRIES, counts.entries);
         whole(&STAGED, counts.staged.0);
         whole(&WRITTEN, counts.written.0);
+        whole(&ZEROED, counts.zeroed.0);
+        whole(&FORMAT, self.writer.superblock.version.into());
         whole(&BUFFERED, self.stored_copy().0);
         whole(&HITS, self.reads.hits);
         whole(&MISSES, self.reads.misses);

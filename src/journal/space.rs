@@ -1,4 +1,4 @@
-//! Disk space: what it is used for, and the wait of producers while a full disk is reclaimed.
+//! Disk space: what it is used for, when it is reclaimed, and the wait of producers for that.
 //!
 //! Producers can fill the last free space faster than the sorter frees it. So the first entry that
 //! finds no space gets `Busy` instead of `Full`, until there is a new segment, a fresh survey has
@@ -7,12 +7,13 @@
 use crate::files::next::Need;
 use crate::format::group::UNIT;
 use crate::write::pressure::SpaceWait;
-use thalweg_base::{ByteCount, Span, Ticks};
+use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::DiskSpace;
 
 use super::entry::StreamId;
 use super::error::JournalError;
 use super::journal::Journal;
+use super::requests::SortSettings;
 
 /// The length of the file with the two slots of the superblock.
 const SUPERBLOCK_BYTES: u64 = 2 * UNIT as u64;
@@ -42,6 +43,21 @@ impl DiskUsage {
 }
 
 impl Journal {
+    /// Gives new sorted files packed rows. The first one raises the journal's format to version 4,
+    /// and from then on all are packed, also without this call.
+    pub fn pack_rows(&mut self) {
+        self.writer.packs_rows = true;
+    }
+
+    /// Selects the sealed segments to sort by stream or to reclaim; call every few seconds.
+    pub fn sort(&mut self, settings: SortSettings, now: Now) {
+        self.writer.now = now.ticks;
+        (self.writer.activity).observe(now.ticks, self.writer.settings.segment_bytes);
+        self.writer.checkpoints.is_measurement_due = true;
+        let exempt = &self.cleaner.exempt_segments;
+        self.sorter.survey(settings, exempt, &mut self.writer);
+    }
+
     /// Returns what the journal's files are used for. Takes constant time.
     pub fn disk_usage(&self) -> DiskUsage {
         let (writer, files) = (&self.writer, &self.writer.files);
@@ -54,7 +70,7 @@ impl Journal {
             taken
         };
         let batches = take(totals.live.payload_bytes());
-        let index = take(totals.live.index_bytes().saturating_add(totals.state_bytes));
+        let index = take(totals.index_bytes().saturating_add(totals.state_bytes));
         let unused = take(segment_bytes.0.saturating_sub(writer.horizon().at.into()));
         DiskUsage {
             batches: ByteCount(batches),

@@ -12,6 +12,7 @@ mod idle;
 mod medium;
 mod missing;
 mod paced;
+mod packed;
 mod packing;
 mod relaxed;
 mod relocated;

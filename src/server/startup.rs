@@ -28,9 +28,6 @@ use crate::{bind, config_file, logs};
 /// at most 11 s, and Kubernetes kills a pod after 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The key whose default depends on the data directory.
-const SORT_KEY: &str = "journal.sort.enable";
-
 /// The resolved startup configuration, complete before the first shard thread starts.
 pub struct Startup<'a> {
     pub settings: Settings,
@@ -259,8 +256,13 @@ impl Startup<'_> {
         let cache = ByteCount(memory.cache.0 / ids.len().max(1) as u64);
         let mut broker = self.settings.broker.clone();
         memory.lower_defaults(&mut broker);
-        if manifest.sorts_segments && broker.given(SORT_KEY).is_none() {
-            config_file::set(&mut broker, SORT_KEY, "true").expect("the key is a boolean");
+        for (key, is_default) in [
+            ("journal.sort.enable", manifest.sorts_segments),
+            ("journal.pack.enable", manifest.packs_rows()),
+        ] {
+            if is_default && broker.given(key).is_none() {
+                config_file::set(&mut broker, key, "true").expect("the key is a boolean");
+            }
         }
         // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());

@@ -55,6 +55,7 @@ OURS_ONLY = {
         "leader.replication.throttled.rate": UNTOLD,
         "listener.ids.max": OWN,
         "listener.layout": OWN,
+        "journal.pack.enable": OWN,
         "journal.sort.delay.ms": OWN,
         "journal.sort.enable": OWN,
         "log.scrub.interval.ms": OWN,

@@ -3,7 +3,7 @@
     kept_sorted.py THALWEG FOLDER
 
 FOLDER is a data directory, or has the data directories n1 to n3. The nodes are stopped afterwards,
-so that the next start reads from the sorted files.
+so that the next start reads from the sorted files. With PACKS_KEPT=1 their rows are packed.
 """
 
 import json
@@ -19,6 +19,8 @@ from harness import TIMEOUT_S, Cluster, SingleNode
 PARTITIONS = 12
 OPTIONS = ["--override", "offsets.retention.minutes=1000000000",
            "--override", "journal.sort.delay.ms=0"]
+PACKS = bool(os.environ.get("PACKS_KEPT"))
+OPTIONS += ["--override", "journal.pack.enable=true"] if PACKS else []
 
 
 class KeptNode(SingleNode):
@@ -42,7 +44,8 @@ def has_sorted_file(shard):
                 return file.read(4)
         except FileNotFoundError:
             return None
-    return any(front(path) == b"TWO1" for path in shard.glob("*.journal"))
+    magic = b"TWO2" if PACKS else b"TWO1"
+    return any(front(path) == magic for path in shard.glob("*.journal"))
 
 
 def report(thalweg, *words):

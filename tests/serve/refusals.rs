@@ -74,14 +74,14 @@ fn a_manifest_of_a_newer_format_is_refused_with_both_formats() {
     assert_eq!(broker.stop().0, Some(0));
     let name = data_dir.join("manifest.toml");
     let manifest = fs::read_to_string(&name).expect("it has a manifest");
-    let newer = manifest.replace("\"format\": 1", "\"format\": 77");
+    let newer = manifest.replace("\"format\": 2", "\"format\": 77");
     assert_ne!(manifest, newer);
     fs::write(&name, newer).expect("it can be written");
 
     check(
         serve(&data_dir, &[]),
         DATA_DIR,
-        &["format 77", "supports up to 1"],
+        &["format 77", "supports up to 2"],
     );
 }
 

@@ -44,11 +44,15 @@ step_confluent() { with_broker "$CACHE/venv/bin/python" tests/clients/confluent.
 step_kept_data() {
     kept_unsorted &&
         kept_single tests/fixtures/{format-3/single.tar.zst,release-dc72041/killed.json} &&
+        kept_single tests/fixtures/{format-4/single.tar.zst,release-dc72041/killed.json} &&
         kept_release tests/fixtures/release-0edef7c &&
         kept_single tests/fixtures/release-0edef7c/sorted.{tar.zst,json}
 }
 
-step_kept_sorted() { SORTS_KEPT=1 kept_unsorted; }
+step_kept_sorted() {
+    SORTS_KEPT=1 PACKS_KEPT=1 kept_unsorted &&
+        SORTS_KEPT=1 kept_single tests/fixtures/release-dc72041/killed.{tar.zst,json}
+}
 
 # The directories of the releases that had no sorting.
 kept_unsorted() {

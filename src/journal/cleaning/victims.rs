@@ -34,7 +34,7 @@ impl LiveChange {
 /// Returns whether cleaning would free enough of a segment that is more than half live.
 pub fn frees_enough(segment: &Segment, writer: &Writer) -> bool {
     let live = match segment.sorted {
-        Some(_) => segment.live().needed_bytes(),
+        Some(_) => segment.needed_bytes(),
         None => segment.live_bytes,
     };
     // The unused end of a file is left out: large entries would leave it unused again.

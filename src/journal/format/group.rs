@@ -90,7 +90,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn from_byte(byte: u8) -> Option<Self> {
+    pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             0 => Some(Self::Entry),
             1 => Some(Self::Trim),
@@ -234,7 +234,7 @@ pub struct Row {
 
 impl Row {
     /// Creates a row without a payload.
-    pub fn bare(kind: Kind, stream: StreamId, first: Index) -> Self {
+    pub const fn bare(kind: Kind, stream: StreamId, first: Index) -> Self {
         Self {
             stream,
             first,
@@ -382,10 +382,12 @@ pub fn put<const N: usize>(out: &mut [u8], at: usize, bytes: [u8; N]) {
     out[at..at + N].copy_from_slice(&bytes);
 }
 
+#[inline]
 pub fn get_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
+#[inline]
 pub fn get_u32(bytes: &[u8], at: usize) -> u32 {
     let mut raw = [0; 4];
     raw.copy_from_slice(&bytes[at..at + 4]);

@@ -6,6 +6,7 @@
 
 pub mod buffered;
 pub mod group;
+pub mod packed;
 pub mod pages;
 pub mod sorted;
 pub mod superblock;

@@ -5,10 +5,13 @@
 //! the few pages it needs.
 //!
 //! Page: magic `TWF1` (4), CRC-32C of the rest (4), incarnation (8), segment (4), page number (4),
-//! runs and rows of the footer (4, 4), zeros up to 64; then 63 runs of 64 bytes or 56 rows of 72.
+//! runs and rows of the footer (4, 4), its pages of packed rows (4), zeros up to 64; then 63 runs
+//! of 64 bytes, 56 rows of 72, or the rows of `packed`. A page of packed rows has the number of its
+//! first row (4) and its row count (2) in place of the first zeros.
 //!
 //! Run: stream (8), first (8), end (8), largest timestamp (8), payload bytes (8), number of its
-//! first row (4), rows (4), segment and run of the stream's previous part (4, 4), zeros (8).
+//! first row (4), rows (4), segment and run of the stream's previous part (4, 4), the first and
+//! the last page of its rows if they are packed (4, 4).
 //!
 //! Row: as in a group's table (64), the payload's position in the segment (4), its number in
 //! staging order (4).
@@ -19,6 +22,8 @@ use crate::entry::{Index, StreamId};
 use thalweg_base::crc::crc32c;
 
 use super::group::{ROW_BYTES, Row, UNIT, get_u32, get_u64, put};
+pub use super::packed::RowRecord;
+use super::packed::{PAGE_HEADER_BYTES, Summary, Unpacker};
 
 /// Bytes that a run takes in a footer.
 pub const RUN_BYTES: usize = 64;
@@ -26,7 +31,6 @@ pub const RUN_BYTES: usize = 64;
 pub const FOOTER_ROW_BYTES: usize = ROW_BYTES + 8;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TWF1");
-const PAGE_HEADER_BYTES: usize = 64;
 pub const RUNS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / RUN_BYTES) as u32;
 pub const ROWS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / FOOTER_ROW_BYTES) as u32;
 /// Footer pages are read in batches of this many, unless a read knows how many it needs.
@@ -38,15 +42,43 @@ pub struct Footer {
     pub at: u32,
     pub runs: u32,
     pub rows: u32,
+    /// The number of pages of rows if the rows are packed, and otherwise 0.
+    pub packed_pages: u32,
 }
 
 impl Footer {
+    /// Returns a footer whose rows are not packed.
+    pub const fn plain(at: u32, runs: u32, rows: u32) -> Self {
+        Self {
+            at,
+            runs,
+            rows,
+            packed_pages: 0,
+        }
+    }
+
+    pub fn is_packed(self) -> bool {
+        self.packed_pages > 0
+    }
+
+    pub fn row_pages(self) -> u32 {
+        match self.packed_pages {
+            0 => self.rows.div_ceil(ROWS_PER_PAGE),
+            pages => pages,
+        }
+    }
+
+    /// Returns the mean number of rows in a page.
+    pub fn rows_per_page(self) -> u32 {
+        (self.rows / self.row_pages().max(1)).max(1)
+    }
+
     pub fn run_pages(self) -> u32 {
         self.runs.div_ceil(RUNS_PER_PAGE)
     }
 
     pub fn pages(self) -> u32 {
-        self.run_pages() + self.rows.div_ceil(ROWS_PER_PAGE)
+        self.run_pages() + self.row_pages()
     }
 
     pub fn bytes(self) -> u64 {
@@ -60,16 +92,47 @@ impl Footer {
 
     /// Parses the records of a verified page. Returns `None` if one is invalid.
     pub fn records(self, page: u32, bytes: &[u8]) -> Option<Vec<Record>> {
-        let Some(row_page) = page.checked_sub(self.run_pages()) else {
+        if page < self.run_pages() {
             let numbers = page * RUNS_PER_PAGE..self.runs.min((page + 1) * RUNS_PER_PAGE);
             let run = |number| Record::Run(RunRecord::read(&bytes[self.run(number).1..]));
             return Some(numbers.map(run).collect());
+        }
+        let mut rows = self.rows_in(page, bytes)?;
+        let mut records = Vec::with_capacity(rows.numbers.len());
+        for number in rows.numbers.clone() {
+            records.push(Record::Row(number, rows.get(number)?));
+        }
+        Some(records)
+    }
+
+    /// Opens a verified page of rows. Returns `None` if it claims rows that the footer lacks.
+    pub fn rows_in(self, page: u32, bytes: &[u8]) -> Option<PageRows<'_>> {
+        let (numbers, encoding) = if self.is_packed() {
+            let unpacker = Unpacker::new(bytes)?;
+            let first = unpacker.first_row;
+            let end = first.checked_add(unpacker.summaries.len() as u32)?;
+            (first..end, Encoding::Packed(unpacker))
+        } else {
+            let first = (page - self.run_pages()) * ROWS_PER_PAGE;
+            let rows = &bytes[PAGE_HEADER_BYTES..];
+            let end = self.rows.min(first + ROWS_PER_PAGE);
+            (first..end, Encoding::Plain(rows))
         };
-        let numbers = row_page * ROWS_PER_PAGE..self.rows.min((row_page + 1) * ROWS_PER_PAGE);
-        let row = |number| RowRecord::read(&bytes[self.row(number).1..]);
-        numbers
-            .map(|number| Some(Record::Row(number, row(number)?)))
-            .collect()
+        (numbers.end <= self.rows).then_some(PageRows { numbers, encoding })
+    }
+
+    /// Returns the pages with the rows of a run, or `None` if they are not in the footer. For a run
+    /// without rows, that is a page at or before the next row.
+    pub fn pages_of(self, run: &RunRecord) -> Option<Range<u32>> {
+        let end = run.row_start.checked_add(run.rows);
+        let last_row = end.filter(|end| *end <= self.rows)?.saturating_sub(1);
+        let [first, last] = if self.is_packed() {
+            run.packed_pages
+        } else {
+            [run.row_start.min(last_row), last_row].map(|row| self.row(row).0)
+        };
+        let is_inside = self.run_pages() <= first && first <= last;
+        (is_inside && (last < self.pages() || self.rows == 0)).then(|| first..last + 1)
     }
 
     /// Returns the page that holds a run and the byte offset in that page.
@@ -78,10 +141,44 @@ impl Footer {
         (number / RUNS_PER_PAGE, offset)
     }
 
-    /// Returns the page that holds a row and the byte offset in that page.
+    /// Returns the page that holds a row that is not packed, and the byte offset in that page.
     pub fn row(self, number: u32) -> (u32, usize) {
         let offset = PAGE_HEADER_BYTES + (number % ROWS_PER_PAGE) as usize * FOOTER_ROW_BYTES;
         (self.run_pages() + number / ROWS_PER_PAGE, offset)
+    }
+}
+
+/// The rows of one page.
+pub struct PageRows<'a> {
+    /// The numbers of the rows in the footer.
+    pub numbers: Range<u32>,
+    encoding: Encoding<'a>,
+}
+
+enum Encoding<'a> {
+    Plain(&'a [u8]),
+    Packed(Unpacker<'a>),
+}
+
+impl<'a> PageRows<'a> {
+    /// Returns one of `numbers`, or `None` if it is invalid. Calls must not go backwards.
+    #[inline]
+    pub fn get(&mut self, number: u32) -> Option<RowRecord> {
+        let place = (number - self.numbers.start) as usize;
+        match &mut self.encoding {
+            Encoding::Plain(rows) => RowRecord::read(&rows[place * FOOTER_ROW_BYTES..]),
+            Encoding::Packed(unpacker) => unpacker.get(place),
+        }
+    }
+
+    /// Returns the summaries of some of `numbers`. Rows that are not packed have none.
+    #[inline]
+    pub fn summaries(&self, numbers: Range<u32>) -> &'a [Summary] {
+        let place = |number| (number - self.numbers.start) as usize;
+        match &self.encoding {
+            Encoding::Plain(_) => &[],
+            Encoding::Packed(it) => &it.summaries[place(numbers.start)..place(numbers.end)],
+        }
     }
 }
 
@@ -112,6 +209,8 @@ pub struct RunRecord {
     pub rows: u32,
     /// The run of the stream's part before this one; zeros if it is the first.
     pub link: RunId,
+    /// The first and the last page of the run's rows if they are packed, and otherwise zeros.
+    pub packed_pages: [u32; 2],
 }
 
 impl RunRecord {
@@ -125,6 +224,8 @@ impl RunRecord {
         put(out, 44, self.rows.to_le_bytes());
         put(out, 48, self.link.segment.to_le_bytes());
         put(out, 52, self.link.run.to_le_bytes());
+        put(out, 56, self.packed_pages[0].to_le_bytes());
+        put(out, 60, self.packed_pages[1].to_le_bytes());
     }
 
     pub fn read(bytes: &[u8]) -> Self {
@@ -140,17 +241,9 @@ impl RunRecord {
                 segment: get_u32(bytes, 48),
                 run: get_u32(bytes, 52),
             },
+            packed_pages: [get_u32(bytes, 56), get_u32(bytes, 60)],
         }
     }
-}
-
-/// A row as stored in a footer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RowRecord {
-    pub row: Row,
-    pub at: u32,
-    /// The row's number in staging order.
-    pub number: u32,
 }
 
 impl RowRecord {
@@ -206,6 +299,7 @@ pub fn seal_page(page: &mut [u8], incarnation: u64, id: PageId, footer: Footer) 
     put(page, 20, id.page.to_le_bytes());
     put(page, 24, footer.runs.to_le_bytes());
     put(page, 28, footer.rows.to_le_bytes());
+    put(page, 32, footer.packed_pages.to_le_bytes());
     let sum = crc32c(&page[8..UNIT]);
     put(page, 4, sum.to_le_bytes());
 }
@@ -222,6 +316,6 @@ pub fn is_valid_page(page: &[u8], incarnation: u64, id: PageId) -> bool {
 /// Returns whether an intact page belongs to `footer`. Old-format pages have no counts and always
 /// match.
 pub fn belongs_to(page: &[u8], footer: Footer) -> bool {
-    let counts = (get_u32(page, 24), get_u32(page, 28));
-    counts == (0, 0) || counts == (footer.runs, footer.rows)
+    let counts = [24, 28, 32].map(|at| get_u32(page, at));
+    counts == [0; 3] || counts == [footer.runs, footer.rows, footer.packed_pages]
 }

@@ -10,7 +10,7 @@
 //!
 //! | at | size | field |
 //! |---:|---:|---|
-//! | 0 | 4 | magic `TWO1` |
+//! | 0 | 4 | magic `TWO1`, or `TWO2` if the rows are packed |
 //! | 4 | 4 | segment number |
 //! | 8 | 8 | incarnation |
 //! | 16 | 8 | the segment's first write group |
@@ -21,7 +21,8 @@
 //! | 44 | 4 | length of this file |
 //! | 48 | 4 | runs in the footer |
 //! | 52 | 4 | rows in the footer |
-//! | 56 | 4 | CRC-32C of bytes 0..56 |
+//! | 56 | 4 | only with `TWO2`: pages of packed rows in the footer |
+//! | 56 or 60 | 4 | CRC-32C of the bytes before it |
 
 use bytes::Bytes;
 
@@ -31,10 +32,11 @@ use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{BlockPool, FileId};
 
 use super::group::{UNIT, get_u32, get_u64, put};
+use super::packed::PACKED_ROWS_PER_PAGE_MAX;
 use super::pages::Footer;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TWO1");
-const CHECKSUM_AT: usize = 56;
+const PACKED_MAGIC: u32 = u32::from_le_bytes(*b"TWO2");
 
 /// The position of the first footer.
 pub const FOOTER_AT: u32 = UNIT as u32;
@@ -79,7 +81,9 @@ impl SortedHeader {
         let mut block = pool.take(ByteCount(UNIT as u64));
         let out = &mut block.spare()[..UNIT];
         out.fill(0);
-        put(out, 0, MAGIC.to_le_bytes());
+        let is_packed = self.footer.is_packed();
+        let magic = if is_packed { PACKED_MAGIC } else { MAGIC };
+        put(out, 0, magic.to_le_bytes());
         put(out, 4, self.segment.to_le_bytes());
         put(out, 8, self.incarnation.to_le_bytes());
         put(out, 16, self.first.0.to_le_bytes());
@@ -90,18 +94,20 @@ impl SortedHeader {
         put(out, 44, self.length.to_le_bytes());
         put(out, 48, self.footer.runs.to_le_bytes());
         put(out, 52, self.footer.rows.to_le_bytes());
-        let sum = crc32c(&out[..CHECKSUM_AT]);
-        put(out, CHECKSUM_AT, sum.to_le_bytes());
+        put(out, 56, self.footer.packed_pages.to_le_bytes());
+        let sum = crc32c(&out[..checksum_at(is_packed)]);
+        put(out, checksum_at(is_packed), sum.to_le_bytes());
         block.advance(UNIT);
         block.freeze()
     }
 
     /// Parses a header. Returns `None` if it is damaged or was never written.
     pub fn read(bytes: &[u8]) -> Option<Self> {
-        let is_intact = bytes.len() >= UNIT
-            && get_u32(bytes, 0) == MAGIC
-            && get_u32(bytes, CHECKSUM_AT) == crc32c(&bytes[..CHECKSUM_AT]);
-        if !is_intact {
+        let magic = get_u32(bytes.get(..UNIT)?, 0);
+        let is_packed = magic == PACKED_MAGIC;
+        let checksum_at = checksum_at(is_packed);
+        let is_intact = get_u32(bytes, checksum_at) == crc32c(&bytes[..checksum_at]);
+        if !is_intact || magic != MAGIC && !is_packed {
             return None;
         }
         let header = Self {
@@ -117,12 +123,22 @@ impl SortedHeader {
                 at: FOOTER_AT,
                 runs: get_u32(bytes, 48),
                 rows: get_u32(bytes, 52),
+                packed_pages: if is_packed { get_u32(bytes, 56) } else { 0 },
             },
         };
+        let Footer {
+            rows, packed_pages, ..
+        } = header.footer;
+        let possible_pages = rows.div_ceil(PACKED_ROWS_PER_PAGE_MAX)..=header.length / UNIT as u32;
         let is_consistent = header.length.is_multiple_of(UNIT as u32)
+            && (!is_packed || possible_pages.contains(&packed_pages))
             && u64::from(header.length) >= Self::length_for(header.footer, 0)
             && header.footer.rows > 0
             && (Sequence(1)..=header.last).contains(&header.first);
         is_consistent.then_some(header)
     }
+}
+
+fn checksum_at(is_packed: bool) -> usize {
+    if is_packed { 60 } else { 56 }
 }

@@ -3,7 +3,7 @@
 //! | at | size | field |
 //! |---:|---:|---|
 //! | 0 | 4 | magic `TWS1` |
-//! | 4 | 2 | version: as in `group`, or 3 with sorted files; raised before it is needed |
+//! | 4 | 2 | version: as in `group`, 3 with sorted files, or 4; raised before it is needed |
 //! | 6 | 2 | 1 if the stop was clean |
 //! | 8 | 8 | generation: rises with every write of either slot |
 //! | 16 | 8 | incarnation |
@@ -25,7 +25,9 @@ use super::group::{UNIT, VERSION, VERSION_WITH_TRUNCATION, get_u16, get_u32, get
 pub const SUPERBLOCK_FILE: FileId = FileId(0);
 pub const SUPERBLOCK_BYTES: ByteCount = ByteCount(2 * UNIT as u64);
 /// The format version once there may be sorted files, which older binaries would overwrite.
-pub const VERSION_WITH_SORTING: u16 = 3;
+const VERSION_WITH_SORTING: u16 = 3;
+/// The format version once sorted files may have packed rows.
+pub const VERSION_WITH_PACKING: u16 = 4;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TWS1");
 
@@ -55,6 +57,16 @@ impl Superblock {
             replay_from: 1,
             table: None,
         }
+    }
+
+    /// Raises the version to that of a sorted file.
+    pub fn allow_sorted_file(&mut self, is_packed: bool) {
+        let needed = if is_packed {
+            VERSION_WITH_PACKING
+        } else {
+            VERSION_WITH_SORTING
+        };
+        self.version = self.version.max(needed);
     }
 
     /// Returns the version of new write groups, which sorting does not change.
@@ -94,7 +106,7 @@ impl Superblock {
             return None;
         }
         let version = get_u16(bytes, 4);
-        if !(VERSION..=VERSION_WITH_SORTING).contains(&version) {
+        if !(VERSION..=VERSION_WITH_PACKING).contains(&version) {
             let found = u32::from(version);
             return Some(Err(JournalError::Format {
                 file: SUPERBLOCK_FILE,

@@ -1,4 +1,6 @@
-//! Groups that are still in memory: what a tail read is served from.
+//! The newest bytes of the journal's files, from which reads are served without the disk.
+//!
+//! A segment is cached as it is stored: as write groups, and after sorting as its sorted file.
 //!
 //! A group is first a view of the chunk that it is written from, where it is padded to 4 KiB. If a
 //! finished chunk has much padding, its groups are packed: copied without their padding, a few per
@@ -24,12 +26,57 @@ const PACKED_BYTES_PER_TURN: usize = 32 << 10;
 /// Counted for packed groups, which can be as small as this.
 const GROUP_OVERHEAD_BYTES: usize = size_of::<Cached>() + 48;
 
+/// A range of a sorted file that spans several blocks is copied, up to this length.
+const JOINED_BYTES_MAX: usize = 1 << 20;
+
+/// A write group, or a block of a sorted file.
 #[derive(Debug)]
 struct Cached {
     start: SegmentPosition,
     bytes: Bytes,
     /// Memory this group pins: its bytes plus the unused end of its chunk.
     kept: u64,
+}
+
+/// The blocks of a sorted file: its first footer and its payloads.
+#[derive(Debug, Default)]
+pub struct SortedBlocks(VecDeque<Cached>);
+
+impl SortedBlocks {
+    /// Adds the block with the bytes from `start` on, in any order.
+    pub fn add(&mut self, start: SegmentPosition, block: Block) {
+        let kept = block.capacity() as u64;
+        let bytes = block.freeze();
+        let place = self.0.partition_point(|it| it.start < start);
+        self.0.insert(place, Cached { start, bytes, kept });
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        self.0.iter().map(|block| block.kept).sum()
+    }
+
+    fn get(&self, start: SegmentPosition, length: usize) -> Option<Bytes> {
+        let place = self.0.partition_point(|it| it.start <= start);
+        let first = &self.0[place.checked_sub(1)?];
+        let skip = (start.at - first.start.at) as usize;
+        if skip + length <= first.bytes.len() {
+            return Some(first.bytes.slice(skip..skip + length));
+        }
+        if length > JOINED_BYTES_MAX {
+            return None;
+        }
+        let mut joined = Vec::with_capacity(length);
+        joined.extend_from_slice(first.bytes.get(skip..)?);
+        for block in self.0.range(place..) {
+            assert_eq!(block.start.at, start.at + joined.len() as u32, "a gap");
+            let count = block.bytes.len().min(length - joined.len());
+            joined.extend_from_slice(&block.bytes[..count]);
+            if joined.len() == length {
+                return Some(joined.into());
+            }
+        }
+        None
+    }
 }
 
 /// The groups of the chunk that is being filled.
@@ -40,13 +87,17 @@ struct OpenChunk {
     padding: usize,
 }
 
-/// The tail cache: sealed write groups in disk order, evicted oldest first.
+/// The tail cache: sealed write groups and sorted files, evicted in the order of their segments.
 #[derive(Debug, Default)]
 pub struct Cache {
+    /// The groups of the segments that are not sorted, in disk order.
     groups: VecDeque<Cached>,
+    sorted: BTreeMap<u32, SortedBlocks>,
     bytes: u64,
     /// The number of the oldest group. Groups are numbered in the order of `push`.
     first: u64,
+    /// No group after the one with this number is missing because of sorting.
+    consecutive_from: u64,
     chunk: OpenChunk,
     /// The numbers of the groups that are still to be packed, oldest first.
     to_pack: VecDeque<Range<u64>>,
@@ -91,7 +142,7 @@ impl Cache {
         while done < PACKED_BYTES_PER_TURN
             && let Some(numbers) = self.to_pack.front_mut()
         {
-            numbers.start = numbers.start.max(self.first);
+            numbers.start = numbers.start.max(self.first).max(self.consecutive_from);
             let Some(number) = numbers.next() else {
                 self.to_pack.pop_front();
                 continue;
@@ -117,16 +168,49 @@ impl Cache {
         group.bytes = block.share(start..block.filled());
     }
 
-    /// Returns the payload of `length` bytes at `start` if it is cached or empty.
+    /// Replaces all that is cached of a segment with blocks of its new sorted file, if any.
+    pub fn switch_to_sorted(&mut self, segment: u32, blocks: Option<SortedBlocks>) {
+        self.forget_sorted(segment);
+        if let Some(blocks) = blocks {
+            self.bytes += blocks.memory_bytes();
+            self.sorted.insert(segment, blocks);
+        }
+        let start = self.groups.partition_point(|it| it.start.segment < segment);
+        let end = (self.groups).partition_point(|it| it.start.segment <= segment);
+        if start == end {
+            return;
+        }
+        self.consecutive_from = self.consecutive_from.max(self.first + end as u64);
+        self.bytes -= self.groups.drain(start..end).map(|it| it.kept).sum::<u64>();
+        // The later groups keep their numbers. The earlier ones are no longer packed.
+        self.first += (end - start) as u64;
+    }
+
+    /// Drops the blocks of a sorted file.
+    pub fn forget_sorted(&mut self, segment: u32) {
+        let blocks = self.sorted.remove(&segment);
+        self.bytes -= blocks.map_or(0, |it| it.memory_bytes());
+    }
+
+    /// Returns whether any part of a segment is cached.
+    pub fn has_part_of(&self, segment: u32) -> bool {
+        let place = self.groups.partition_point(|it| it.start.segment < segment);
+        let next = self.groups.get(place);
+        next.is_some_and(|it| it.start.segment == segment) || self.sorted.contains_key(&segment)
+    }
+
+    /// Returns the `length` bytes at `start` if they are cached, or if there are none.
     pub fn get(&self, start: SegmentPosition, length: u32) -> Option<Bytes> {
         if length == 0 {
             return Some(Bytes::new());
         }
-        let group = self.group_at(start)?;
+        let group = self.group_at(start);
+        let Some(group) = group.filter(|it| it.start.segment == start.segment) else {
+            return self.sorted.get(&start.segment)?.get(start, length as usize);
+        };
         let skip = (start.at - group.start.at.min(start.at)) as usize;
         let end = skip + length as usize;
-        let inside = group.start.segment == start.segment && end <= group.bytes.len();
-        inside.then(|| group.bytes.slice(skip..end))
+        (end <= group.bytes.len()).then(|| group.bytes.slice(skip..end))
     }
 
     /// Returns the last group that starts at or before `start`. Most reads want a recent one, and a
@@ -148,7 +232,7 @@ impl Cache {
         groups[..groups.partition_point(is_before)].last()
     }
 
-    /// Returns whether all sealed groups from `start` on are cached.
+    /// Returns whether all sealed groups of an unsorted segment from `start` on are cached.
     pub fn has_all_from(&self, start: SegmentPosition) -> bool {
         self.oldest().is_some_and(|oldest| oldest <= start)
     }
@@ -173,7 +257,7 @@ impl Cache {
     pub fn newest(&self, count: u64) -> Option<impl ExactSizeIterator<Item = &Bytes>> {
         let skipped = (self.groups.len() as u64).checked_sub(count)?;
         let groups = self.groups.range(skipped as usize..);
-        Some(groups.map(|group| &group.bytes))
+        (self.first + skipped >= self.consecutive_from).then(|| groups.map(|group| &group.bytes))
     }
 
     /// Returns the position of the oldest cached group.
@@ -186,16 +270,22 @@ impl Cache {
         self.bytes
     }
 
-    /// Evicts the oldest group if it starts before `position`. Returns whether it did.
-    pub fn pop_before(&mut self, position: SegmentPosition) -> bool {
-        if self.oldest().is_none_or(|oldest| oldest >= position) {
-            return false;
-        }
-        if let Some(group) = self.groups.pop_front() {
-            self.bytes -= group.kept;
-            self.first += 1;
-        }
-        true
+    /// Evicts the oldest block or group, unless that is a group from `position` on. Returns its
+    /// segment.
+    pub fn pop_before(&mut self, position: SegmentPosition) -> Option<u32> {
+        let oldest = self.oldest();
+        let is_older = |segment: u32| oldest.is_none_or(|group| segment < group.segment);
+        let evicted = match self.sorted.first_entry().filter(|it| is_older(*it.key())) {
+            Some(file) if file.get().0.len() == 1 => file.remove().0.pop_front()?,
+            Some(file) => file.into_mut().0.pop_front()?,
+            None => {
+                let group = self.groups.pop_front_if(|group| group.start < position)?;
+                self.first += 1;
+                group
+            }
+        };
+        self.bytes -= evicted.kept;
+        Some(evicted.start.segment)
     }
 }
 

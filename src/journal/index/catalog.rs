@@ -15,7 +15,7 @@ use super::changes::StreamChanges;
 use super::parts::{Change, NONE, Part};
 use super::segment::SegmentIndex;
 use super::streams::{Stream, Streams};
-use super::totals::{Live, Totals};
+use super::totals::{Live, Totals, indexed_row_bytes};
 
 /// A segment of which less than 1/16 is live is left to the cleaner, which prevents tiny files.
 const SORTED_SHARE_MIN: u64 = 16;
@@ -40,7 +40,7 @@ pub struct Segment {
     pub folded: u32,
     /// The number of streams whose recovery starts in this segment (`Stream::saved_in`).
     pub saved: u32,
-    /// The in-memory index, unless evicted. See also `has_tail_cache_index`.
+    /// The in-memory index, unless evicted. A sorted file has one only if its footer is damaged.
     pub index: Option<SegmentIndex>,
     /// The on-disk index, once it is durable.
     pub footer: Option<Footer>,
@@ -128,13 +128,6 @@ impl Segment {
         // The cleaner stages the states of all folded streams, which may exceed the file it frees.
         let is_costly = self.folded > 0 && large_states >= self.file_bytes(segment_bytes);
         !is_damaged && (!is_sparse || is_costly)
-    }
-
-    /// Returns whether `index` has the positions from before the segment was sorted. Those are
-    /// valid only in the tail cache, so such an index is dropped with the segment's first cached
-    /// group.
-    pub fn has_tail_cache_index(&self) -> bool {
-        self.sorted.is_some() && self.index.is_some() && !self.footer_bad
     }
 
     /// Returns the byte range of footer pages. Attempts alternate between a sorted file's footers.
@@ -425,21 +418,19 @@ impl Catalog {
         }
     }
 
-    /// Replaces a segment's file. Its index stays if the tail cache still has all its groups.
-    pub fn switch_to_sorted(&mut self, header: SortedHeader, is_cached: bool) {
+    /// Replaces a segment's file, and drops the index with the old file's positions.
+    pub fn switch_to_sorted(&mut self, header: SortedHeader) {
         let segment = self.segments.get_mut(&header.segment);
         let segment = segment.expect("the segment is pinned");
-        self.totals.remove_file(segment.sorted);
-        let was_rebuilt = std::mem::take(&mut segment.footer_bad);
+        self.totals.remove_file(segment.sorted, segment.live_rows);
+        segment.footer_bad = false;
         segment.has_holes = false;
         segment.file = header.file;
         segment.used = header.length;
         segment.footer = Some(header.footer);
         segment.sorted = Some(header);
-        self.totals.add_file(segment.sorted);
-        if was_rebuilt || !is_cached {
-            self.drop_index(header.segment);
-        }
+        self.totals.add_file(segment.sorted, segment.live_rows);
+        self.drop_index(header.segment);
     }
 
     /// Returns whether `stream` may retain any of `indexes` in `segment`.
@@ -491,7 +482,7 @@ impl Catalog {
     /// Removes a segment that is no longer needed.
     pub fn remove_segment(&mut self, number: u32) -> Option<Segment> {
         let segment = self.segments.remove(&number)?;
-        self.totals.remove_file(segment.sorted);
+        self.totals.remove_file(segment.sorted, segment.live_rows);
         let index = segment.index.as_ref().map_or(0, SegmentIndex::memory_bytes);
         self.index_bytes = self.index_bytes.saturating_sub(index);
         Some(segment)
@@ -519,6 +510,8 @@ fn counters(
             return;
         };
         totals.live.apply(change);
+        let row_bytes = (change.rows).saturating_mul(indexed_row_bytes(&segment.sorted) as i64);
+        totals.row_bytes = totals.row_bytes.saturating_add_signed(row_bytes);
         segment.live_bytes = segment.live_bytes.saturating_add_signed(change.bytes);
         segment.live_rows = segment.live_rows.saturating_add_signed(change.rows);
         segment.parts = segment.parts.saturating_add_signed(change.parts);

@@ -169,6 +169,7 @@ pub struct SavedSegment {
     pub file: FileId,
     pub used: u32,
     pub first: Sequence,
+    /// The table does not say whether the rows are packed. A sorted file's header does.
     pub footer: Option<Footer>,
 }
 
@@ -233,11 +234,7 @@ pub fn read_quarantined(payload: &[u8]) -> Quarantined {
 /// Reads a table of segments. Of several records with one number, the last counts.
 pub fn read_table(payload: &[u8]) -> BTreeMap<u32, SavedSegment> {
     let segments = payload.chunks_exact(SEGMENT_BYTES).map(|bytes| {
-        let footer = Footer {
-            at: get_u32(bytes, 20),
-            runs: get_u32(bytes, 24),
-            rows: get_u32(bytes, 28),
-        };
+        let footer = Footer::plain(get_u32(bytes, 20), get_u32(bytes, 24), get_u32(bytes, 28));
         let segment = SavedSegment {
             number: get_u32(bytes, 0),
             file: FileId(get_u32(bytes, 4)),

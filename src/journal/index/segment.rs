@@ -70,6 +70,7 @@ impl Run {
             row_start,
             rows: self.rows,
             link,
+            packed_pages: [0; 2],
         }
     }
 }
@@ -284,11 +285,7 @@ impl SegmentIndex {
 
     /// Returns `footer_reserve` for an index with this many runs and rows.
     pub fn footer_reserve_for(runs: usize, rows: usize) -> usize {
-        let footer = Footer {
-            at: 0,
-            runs: runs as u32 + 1,
-            rows: rows as u32 + 1,
-        };
+        let footer = Footer::plain(0, runs as u32 + 1, rows as u32 + 1);
         footer.bytes() as usize + 2 * UNIT
     }
 }

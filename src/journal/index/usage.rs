@@ -7,7 +7,7 @@ use thalweg_base::ByteCount;
 use thalweg_runtime::{Directory, DiskError, FileId};
 
 use super::catalog::{Catalog, Segment};
-use super::totals::{Live, Totals, state_bytes_of};
+use super::totals::{Live, Totals, indexed_row_bytes, state_bytes_of};
 
 impl Segment {
     /// Returns the segment's retained entries. A folded part contributes an estimate.
@@ -18,6 +18,15 @@ impl Segment {
             parts: self.parts.into(),
         }
     }
+
+    /// Returns the bytes that `live` entries need in a file like the segment's, with their index.
+    pub fn bytes_for(&self, live: Live) -> u64 {
+        live.needed_bytes(indexed_row_bytes(&self.sorted))
+    }
+
+    pub fn needed_bytes(&self) -> u64 {
+        self.bytes_for(self.live())
+    }
 }
 
 impl Catalog {
@@ -25,7 +34,7 @@ impl Catalog {
     pub fn count_totals(&self) -> Totals {
         let mut totals = Totals::default();
         for segment in self.segments.values() {
-            totals.add_file(segment.sorted);
+            totals.add_file(segment.sorted, segment.live_rows);
             totals.live.bytes = totals.live.bytes.saturating_add(segment.live_bytes);
             totals.live.rows = totals.live.rows.saturating_add(segment.live_rows);
             totals.live.parts += u64::from(segment.parts);

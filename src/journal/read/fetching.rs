@@ -5,14 +5,15 @@ use bytes::Bytes;
 use crate::damage::LostRange;
 use crate::entry::Slice;
 use crate::error::JournalError;
+use crate::format::group::SegmentPosition;
+use crate::format::pages::PageBatch;
 use crate::index::cache::ReadView;
 use crate::index::catalog::{Catalog, pin, unpin};
 use crate::requests::{CLEANING, ReadDone, ReadToken, Reader, UNCACHED};
-use thalweg_base::is_planted;
 use thalweg_base::limits::READ_TRIES;
 use thalweg_runtime::{DiskError, DiskOutput};
 
-use super::plan::LocatedRow;
+use super::plan::{LocatedRow, Query};
 use super::ranges::{
     DIRECT_BYTES_MIN, PendingRead, Range, Source, block_of, cover, cover_within, file_of,
 };
@@ -68,6 +69,20 @@ impl Reads {
             entries.push((entry, source));
         }
         self.wait_for(view, token, entries, ranges, stretches)
+    }
+
+    /// Takes the footer pages that a read lacks from the tail cache. Returns whether it has them.
+    /// A search is left to the disk, because it could go through any number of pages in one turn.
+    pub(super) fn copy_pages(&mut self, view: &ReadView, query: &Query, batch: PageBatch) -> bool {
+        let is_read = matches!(query, Query::Read(_) | Query::Stretches(_));
+        if !is_read || query.token().checks_device() {
+            return false;
+        }
+        let segment = batch.first.segment;
+        let range = view.catalog.segments[&segment].range_of_pages(batch.pages(), 0);
+        let at = range.start;
+        let bytes = (view.cache).get(SegmentPosition { segment, at }, range.len() as u32);
+        bytes.is_some_and(|bytes| self.pages.insert(view.incarnation, batch, &bytes))
     }
 
     /// Like `fetch`, but bypasses the cache for written data, and does not read the gaps between
@@ -371,13 +386,9 @@ fn all_cached(view: &ReadView<'_>, rows: &[LocatedRow]) -> Option<Vec<Slice>> {
     Some(slices)
 }
 
-/// Returns a payload that is empty or in the tail cache. Such hits are not verified, so a position
-/// in a sorted file must never be looked up there.
+/// Returns a payload that is empty or in the tail cache. It was verified on its way there.
 #[inline]
 fn cached(view: &ReadView<'_>, entry: &LocatedRow) -> Option<Bytes> {
-    if entry.is_sorted && entry.row.length > 0 && !is_planted("stale cached position") {
-        return None;
-    }
     view.cache.get(entry.start(), entry.row.length)
 }
 

@@ -7,6 +7,7 @@ use crate::damage::LostRange;
 use crate::entry::{EntryHead, Index, Slice, StreamId};
 use crate::error::JournalError;
 use crate::format::group::{Row, SegmentPosition};
+use crate::format::packed::Summary;
 use crate::format::pages::{PageBatch, PageId};
 use crate::format::superblock::SUPERBLOCK_FILE;
 use crate::index::cache::PageCache;
@@ -19,7 +20,7 @@ use crate::requests::{
 };
 use thalweg_base::Position;
 
-use super::stretches::{DIRECT_STRETCH_BYTES_MIN, StretchId, Stretches};
+use super::stretches::{DIRECT_STRETCH_BYTES_MIN, StretchId, StretchLimits, Stretches};
 
 /// A row and the disk position of its payload.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ pub struct LocatedRow {
     pub row: Row,
     pub segment: u32,
     pub at: u32,
-    /// Whether `at` is a position in a sorted file, and so means nothing to the tail cache.
+    /// Whether the segment is in a sorted file.
     pub is_sorted: bool,
     /// Set if the row covers several entries. Its own checksums are then unused.
     pub stretch: Option<StretchId>,
@@ -48,6 +49,24 @@ impl LocatedRow {
             head: self.row.head(),
             payload: bytes::Bytes::new(),
         }
+    }
+}
+
+/// Receives the rows of a part, in order.
+pub trait Visitor {
+    /// Returns false to end the walk.
+    fn visit(&mut self, entry: LocatedRow) -> bool;
+
+    /// Takes some of the rows after the last one from their summaries alone, as far as they end at
+    /// or below `until`. Returns their number. The next row is then visited in the usual way.
+    fn take_adjacent(&mut self, _summaries: &[Summary], _until: Index) -> usize {
+        0
+    }
+}
+
+impl<F: FnMut(LocatedRow) -> bool> Visitor for F {
+    fn visit(&mut self, entry: LocatedRow) -> bool {
+        self(entry)
     }
 }
 
@@ -148,7 +167,7 @@ impl<'a> Planner<'a> {
         let start = stream.parts.partition_point(|part| part.end <= from);
         for piece in self.pieces(stream, start) {
             let part = piece?;
-            let visit = |entry: LocatedRow| visit(entry.row.head());
+            let visit = &mut |entry: LocatedRow| visit(entry.row.head());
             if part.end > from && !self.walk(stream.id, part, from.max(part.first), None, visit)? {
                 break;
             }
@@ -189,8 +208,7 @@ impl<'a> Planner<'a> {
             selection.merges = takes_stretches
                 && part.bytes.min(request.bytes_max.0) >= DIRECT_STRETCH_BYTES_MIN.into();
             let from = request.from.max(part.first);
-            let offer = |entry| selection.offer(entry);
-            match self.walk(request.stream, part, from, Some(request), offer) {
+            match self.walk(request.stream, part, from, Some(request), &mut selection) {
                 Ok(true) => {}
                 Ok(false) if selection.gap.is_some() && selection.payloads == 0 => {
                     return Err(self.lost(stream, selection.next, selection.gap));
@@ -298,21 +316,27 @@ impl<'a> Planner<'a> {
                     continue;
                 }
                 let from = stream.first.max(piece.first).max(*seen);
-                self.walk(request.stream, piece, from, None, |entry| {
-                    if entry.row.end() > request.until || entry.start() >= self.horizon {
-                        return false;
-                    }
-                    let better = is_better(entry.row.time_max, entry.row.first, &best)
-                        && entry.row.time_max != EntryHead::GAP_TIME;
-                    if better {
-                        best = Some(entry);
-                    }
-                    let stops_at_first = request.time.is_some();
-                    if stops_at_first && !better {
-                        *seen = entry.row.end();
-                    }
-                    !(better && stops_at_first)
-                })?;
+                self.walk(
+                    request.stream,
+                    piece,
+                    from,
+                    None,
+                    &mut |entry: LocatedRow| {
+                        if entry.row.end() > request.until || entry.start() >= self.horizon {
+                            return false;
+                        }
+                        let better = is_better(entry.row.time_max, entry.row.first, &best)
+                            && entry.row.time_max != EntryHead::GAP_TIME;
+                        if better {
+                            best = Some(entry);
+                        }
+                        let stops_at_first = request.time.is_some();
+                        if stops_at_first && !better {
+                            *seen = entry.row.end();
+                        }
+                        !(better && stops_at_first)
+                    },
+                )?;
                 if request.time.is_some() && best.is_some() {
                     return Ok(best);
                 }
@@ -340,10 +364,10 @@ struct Selection<'a> {
     gap: Option<LocatedRow>,
 }
 
-impl Selection<'_> {
+impl Visitor for Selection<'_> {
     /// Selects the stream's next row. Returns false if the read ends before it.
     #[inline(always)]
-    fn offer(&mut self, mut entry: LocatedRow) -> bool {
+    fn visit(&mut self, mut entry: LocatedRow) -> bool {
         let request = self.request;
         entry.row.clip(request.from, request.until);
         let taken = self.rows.len() + self.stretches.weight();
@@ -373,6 +397,27 @@ impl Selection<'_> {
         true
     }
 
+    /// Extends the stretch that the last row has become part of, within the limits of `visit`.
+    #[inline]
+    fn take_adjacent(&mut self, summaries: &[Summary], until: Index) -> usize {
+        let slices_left = self.request.entries_max.saturating_sub(self.rows.len());
+        let Some(last) = self.rows.last_mut().filter(|it| it.stretch.is_some()) else {
+            return 0;
+        };
+        let limits = StretchLimits {
+            weight: slices_left,
+            bytes: self.bytes_left,
+            end: until.min(self.request.until),
+        };
+        let length_before = last.row.length;
+        let taken = self.stretches.extend(&mut last.row, summaries, limits);
+        self.bytes_left -= u64::from(last.row.length - length_before);
+        self.next = last.row.end();
+        taken
+    }
+}
+
+impl Selection<'_> {
     /// Adds a row to the last one if their payloads are adjacent. The first payload stays alone:
     /// only it can fail a read or exceed its limit, and both concern a single entry.
     #[inline(always)]

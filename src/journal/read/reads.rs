@@ -195,8 +195,7 @@ impl Reads {
                 pages: &self.pages,
                 unfolded: &self.unfolded,
                 horizon,
-                loads_many_rows: matches!(query, Query::Stretches(_))
-                    && self.page_waiters.len() < self.long_loads_max,
+                loads_many_rows: self.may_load_many_rows(&query),
             };
             let mut stretches = Stretches::default();
             let result = match planner.resolve(&mut query, rows, &mut stretches) {
@@ -216,6 +215,7 @@ impl Reads {
                     Err(lost.into())
                 }
                 Err(PlanError::Error(error)) => Err(error),
+                Err(PlanError::Missing(batch)) if self.copy_pages(view, &query, batch) => continue,
                 Err(PlanError::Missing(batch)) => {
                     self.load_pages(view.catalog, batch, token.reader())
                         .push(query);
@@ -234,6 +234,10 @@ impl Reads {
             };
             return Some(ReadDone { token, result });
         }
+    }
+
+    fn may_load_many_rows(&self, query: &Query) -> bool {
+        matches!(query, Query::Stretches(_)) && self.page_waiters.len() < self.long_loads_max
     }
 
     /// Reads the entry at `from` from the device, and reports it if it is damaged. `token` is

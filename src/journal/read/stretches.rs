@@ -6,8 +6,9 @@
 
 use bytes::Bytes;
 
-use crate::entry::{EntryHead, Slice};
+use crate::entry::{EntryHead, Index, Slice};
 use crate::format::group::Row;
+use crate::format::packed::{AdjacentRow, Summary};
 use thalweg_runtime::checksums::{Checksummed, count_intact};
 
 /// Adjacent payloads of a sorted file are read directly if they have this many bytes. Shorter
@@ -33,6 +34,15 @@ struct MergedRow {
     count: u32,
 }
 
+/// What a read has left for its last stretch.
+#[derive(Clone, Copy, Debug)]
+pub struct StretchLimits {
+    /// The `Stretches::weight` at which the read ends.
+    pub weight: usize,
+    pub bytes: u64,
+    pub end: Index,
+}
+
 /// The merged rows of all stretches of one read.
 #[derive(Debug, Default)]
 pub struct Stretches {
@@ -44,12 +54,23 @@ pub struct Stretches {
 impl MergedRow {
     #[inline]
     fn of(row: &Row) -> Self {
+        let adjacent = AdjacentRow {
+            length: row.length,
+            count: row.count,
+            head_sum: row.head_sum,
+            body_sum: row.body_sum,
+        };
+        Self::with_head(row.head_length.into(), adjacent)
+    }
+
+    #[inline(always)]
+    fn with_head(head_length: u32, row: AdjacentRow) -> Self {
         let head = Checksummed {
-            length: row.head_length.into(),
+            length: head_length,
             crc: row.head_sum,
         };
         let body = Checksummed {
-            length: row.length - head.length,
+            length: row.length - head_length,
             crc: row.body_sum,
         };
         Self {
@@ -90,6 +111,32 @@ impl Stretches {
         self.rows.push(MergedRow::of(next));
         (last.length, last.count) = (length, count);
         true
+    }
+
+    /// Merges the rows that follow `last`, the read's newest stretch, as long as their summaries
+    /// suffice and the limits allow. Returns their number.
+    pub fn extend(&mut self, last: &mut Row, next: &[Summary], limits: StretchLimits) -> usize {
+        let before = self.rows.len();
+        let head_length = self.rows[before - 1].pieces[0].length;
+        let rows_left = (limits.weight.saturating_mul(ENTRIES_PER_SLICE)).saturating_sub(before);
+        let bytes_max = limits.bytes.min((STRETCH_BYTES_MAX - last.length).into()) as u32;
+        let indexes_left = limits.end.0.saturating_sub(last.end().0);
+        let count_max = indexes_left.clamp(0, (u32::MAX - last.count).into()) as u32;
+        let next = &next[..next.len().min(rows_left)];
+        self.rows.reserve(next.len());
+        let (mut bytes, mut count) = (0, 0);
+        for row in next.iter().map_while(AdjacentRow::of) {
+            let is_payload = row.length >= head_length.max(1);
+            if !is_payload || bytes + row.length > bytes_max || count + row.count > count_max {
+                break;
+            }
+            bytes += row.length;
+            count += row.count;
+            self.rows.push(MergedRow::with_head(head_length, row));
+        }
+        last.length += bytes;
+        last.count += count;
+        self.rows.len() - before
     }
 
     /// Returns the entries of a stretch that precede its first damaged one, which may be none.

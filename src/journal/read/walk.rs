@@ -8,20 +8,18 @@ use std::ops::Range;
 use crate::entry::{Index, StreamId};
 use crate::error::JournalError;
 use crate::format::group::Row;
-use crate::format::pages::{
-    Footer, PAGES_PER_READ, PageBatch, PageId, ROWS_PER_PAGE, RowRecord, RunRecord,
-};
+use crate::format::pages::{Footer, PAGES_PER_READ, PageBatch, PageId, PageRows, RunRecord};
 use crate::index::catalog::Segment;
 use crate::index::parts::{NONE, Part};
 use crate::requests::ReadRequest;
 
-use super::plan::{LocatedRow, PlanError, Planner};
+use super::plan::{LocatedRow, PlanError, Planner, Visitor};
 use super::stretches::ENTRIES_PER_SLICE;
 
-/// The most rows whose pages a read of a sorted file loads at once: 150 KiB of pages.
+/// The most rows whose pages a read of a sorted file loads at once: up to 150 KiB of pages.
 const LOADED_ROWS_MAX: usize = 2_048;
 
-/// The same for a read of stretches: 590 KiB of pages, which cover a MiB of 150-byte entries.
+/// The same for a read of stretches: up to 590 KiB, which cover a MiB of 150-byte entries.
 const LOADED_STRETCH_ROWS_MAX: usize = 8_192;
 
 /// A run in the footer of a segment.
@@ -30,6 +28,31 @@ struct StoredRun<'a> {
     segment: &'a Segment,
     footer: Footer,
     record: RunRecord,
+    /// The pages with the run's rows.
+    pages: Range<u32>,
+}
+
+/// The rows of one part from an index on.
+struct Wanted<'a> {
+    part: &'a Part,
+    from: Index,
+    is_sorted: bool,
+}
+
+impl Wanted<'_> {
+    /// Returns a row of the part's segment, unless it is outside the wanted range.
+    #[inline(always)]
+    fn locate(&self, mut row: Row, at: u32) -> Option<LocatedRow> {
+        row.clip(self.part.first, self.part.end);
+        // An entry that extends past its part was truncated.
+        (row.end() > self.from && row.end() <= self.part.end).then_some(LocatedRow {
+            row,
+            segment: self.part.segment,
+            at,
+            is_sorted: self.is_sorted,
+            stretch: None,
+        })
+    }
 }
 
 impl Planner<'_> {
@@ -41,7 +64,7 @@ impl Planner<'_> {
         part: &Part,
         from: Index,
         request: Option<&ReadRequest>,
-        mut visit: impl FnMut(LocatedRow) -> bool,
+        visitor: &mut impl Visitor,
     ) -> Result<bool, PlanError> {
         let Some(segment) = self.catalog.segments.get(&part.segment) else {
             return Ok(true);
@@ -49,25 +72,13 @@ impl Planner<'_> {
         if segment.sort.is_switching {
             return Err(PlanError::Switching);
         }
-        let has_cache_index = segment.has_tail_cache_index();
-        let needs_footer = has_cache_index && request.is_some_and(|it| it.token.checks_device());
-        let is_sorted = segment.sorted.is_some() && (needs_footer || !has_cache_index);
-        let mut visit_row = |mut row: Row, at: u32| {
-            let segment = part.segment;
-            row.clip(part.first, part.end);
-            // An entry that extends past its part was truncated.
-            let is_in_range = row.end() > from && row.end() <= part.end;
-            !is_in_range
-                || visit(LocatedRow {
-                    row,
-                    segment,
-                    at,
-                    is_sorted,
-                    stretch: None,
-                })
+        let wanted = Wanted {
+            part,
+            from,
+            is_sorted: segment.sorted.is_some(),
         };
-        let Some(index) = segment.index.as_ref().filter(|_| !needs_footer) else {
-            return self.walk_footer(stream, segment, part, from, request, &mut visit_row);
+        let Some(index) = &segment.index else {
+            return self.walk_footer(stream, segment, &wanted, request, visitor);
         };
         let mut from = from;
         while from < part.end
@@ -80,7 +91,7 @@ impl Planner<'_> {
                 if entry.row.first >= part.end {
                     break;
                 }
-                if !visit_row(entry.row, entry.at) {
+                if (wanted.locate(entry.row, entry.at)).is_some_and(|it| !visitor.visit(it)) {
                     return Ok(false);
                 }
                 number = entry.next;
@@ -94,11 +105,11 @@ impl Planner<'_> {
         &self,
         stream: StreamId,
         segment: &Segment,
-        part: &Part,
-        mut from: Index,
+        wanted: &Wanted<'_>,
         request: Option<&ReadRequest>,
-        visit: &mut dyn FnMut(Row, u32) -> bool,
+        visitor: &mut impl Visitor,
     ) -> Result<bool, PlanError> {
+        let (part, mut from) = (wanted.part, wanted.from);
         let Some(footer) = segment.footer else {
             return Ok(true);
         };
@@ -111,8 +122,13 @@ impl Planner<'_> {
                 segment,
                 footer,
                 record: run,
+                pages: footer.pages_of(&run).ok_or_else(|| malformed(segment))?,
             };
-            if !stored.walk(from..part.end, request, visit)? {
+            let page = stored.find(from)?;
+            if let Some(request) = request.filter(|_| wanted.is_sorted) {
+                stored.require_pages(page, request)?;
+            }
+            if !stored.walk(page, wanted, visitor)? {
                 return Ok(false);
             }
             from = run.end;
@@ -160,80 +176,62 @@ impl Planner<'_> {
 }
 
 impl StoredRun<'_> {
-    /// Visits the rows that overlap `wanted`.
+    /// Visits the wanted rows from `first_page` on.
     fn walk(
         &self,
-        wanted: Range<Index>,
-        request: Option<&ReadRequest>,
-        visit: &mut dyn FnMut(Row, u32) -> bool,
+        first_page: u32,
+        wanted: &Wanted<'_>,
+        visitor: &mut impl Visitor,
     ) -> Result<bool, PlanError> {
-        let end = self.rows().end;
-        if end > self.footer.rows {
-            return Err(self.malformed());
-        }
-        let mut next = self.find(wanted.start)?;
-        if let Some(request) = request.filter(|_| self.segment.sorted.is_some() && next < end) {
-            self.require_pages(next, request)?;
-        }
-        while next < end {
-            let page = self.page_with(next)?;
-            let page_end = end.min((next + 1).next_multiple_of(ROWS_PER_PAGE));
-            for number in next..page_end {
-                let record = self.row_in(page, number)?;
-                if record.row.first >= wanted.end {
+        for page in first_page..self.pages.end {
+            let (mut rows, mut numbers) = self.rows_in(page)?;
+            while let Some(number) = numbers.next() {
+                let record = rows.get(number).ok_or_else(|| malformed(self.segment))?;
+                if record.row.first >= wanted.part.end {
                     return Ok(true);
                 }
-                if !visit(record.row, record.at) {
+                let Some(entry) = wanted.locate(record.row, record.at) else {
+                    continue;
+                };
+                if !visitor.visit(entry) {
                     return Ok(false);
                 }
+                let summaries = rows.summaries(numbers.clone());
+                if !summaries.is_empty() {
+                    numbers.start += visitor.take_adjacent(summaries, wanted.part.end) as u32;
+                }
             }
-            next = page_end;
         }
         Ok(true)
     }
 
-    /// Returns the numbers of the run's rows in the footer.
-    fn rows(&self) -> Range<u32> {
-        self.record.row_start..self.record.row_start.saturating_add(self.record.rows)
-    }
-
-    /// Returns the first row that ends above `index`. The binary search prefers cached pages, so a
-    /// sequential reader needs only the page where it stopped.
+    /// Returns the page of the first row that ends above `index`. The binary search prefers cached
+    /// pages, so a sequential reader needs only the page where it stopped.
     fn find(&self, index: Index) -> Result<u32, PlanError> {
-        let mut rows = self.rows();
-        let mut first = self.record.first;
-        while !rows.is_empty() && first < index {
-            let number = self.cached_row_near_middle(&rows);
-            let row = self.row_in(self.page_with(number)?, number)?.row;
-            if row.end() <= index {
-                rows.start = number + 1;
-                first = row.end();
-            } else if row.first <= index {
-                return Ok(number);
+        let mut pages = self.pages.clone();
+        while pages.len() > 1 && self.record.first < index {
+            let middle = (pages.start + 1).midpoint(pages.end - 1);
+            let cached = |pages| self.planner.pages.cached(self.segment.number, pages);
+            let before = cached(pages.start + 1..middle + 1).next_back();
+            let page = match before.or_else(|| cached(middle..pages.end).next()) {
+                Some(page) => page,
+                None if cached(pages.start..pages.start + 1).next().is_none() => middle,
+                None => match self.row_of(pages.start, |rows| rows.end - 1)?.end() {
+                    end if end > index => break,
+                    end if end == index => return Ok(pages.start + 1),
+                    _ => middle,
+                },
+            };
+            if self.row_of(page, |rows| rows.start)?.first <= index {
+                pages.start = page;
             } else {
-                rows.end = number;
+                pages.end = page;
             }
         }
-        Ok(rows.start)
+        Ok(pages.start)
     }
 
-    /// Returns the middle of `rows` if none of them is cached.
-    fn cached_row_near_middle(&self, rows: &Range<u32>) -> u32 {
-        let middle = rows.start.midpoint(rows.end - 1);
-        let cached = |rows| {
-            self.planner
-                .pages
-                .cached(self.segment.number, self.pages_of(rows))
-        };
-        let before = cached(rows.start..middle + 1).next_back();
-        let Some(page) = before.or_else(|| cached(middle..rows.end).next()) else {
-            return middle;
-        };
-        let first = (page - self.footer.run_pages()) * ROWS_PER_PAGE;
-        middle.clamp(first, first + ROWS_PER_PAGE - 1)
-    }
-
-    /// Fails unless the rows that `request` is likely to take from row `first` on are cached. The
+    /// Fails unless the rows that `request` is likely to take from page `first` on are cached. The
     /// read would otherwise end at the first missing page, and its disk read would be short.
     fn require_pages(&self, first: u32, request: &ReadRequest) -> Result<(), PlanError> {
         let mean_bytes = (self.record.bytes / u64::from(self.record.rows)).max(1);
@@ -242,19 +240,12 @@ impl StoredRun<'_> {
         } else {
             request.entries_max.min(LOADED_ROWS_MAX)
         };
-        let count = (count as u64).min(request.bytes_max.0 / mean_bytes) as u32 + 1;
-        let (segment, pages) = (
-            self.segment.number,
-            self.pages_of(first..self.rows().end.min(first + count)),
-        );
+        let count = (count as u64).min(request.bytes_max.0 / mean_bytes) as u32;
+        let end = first + 1 + count.div_ceil(self.footer.rows_per_page());
+        let (segment, pages) = (self.segment.number, first..end.min(self.pages.end));
         let is_missing = |page: &u32| {
-            self.planner
-                .pages
-                .get(PageId {
-                    segment,
-                    page: *page,
-                })
-                .is_none()
+            let page = *page;
+            self.planner.pages.get(PageId { segment, page }).is_none()
         };
         match pages.clone().find(is_missing) {
             Some(page) => Err(PlanError::Missing(PageBatch::new(segment, page..pages.end))),
@@ -262,31 +253,39 @@ impl StoredRun<'_> {
         }
     }
 
-    /// Returns the pages of a range of rows that is not empty.
-    fn pages_of(&self, rows: Range<u32>) -> Range<u32> {
-        self.footer.row(rows.start).0..self.footer.row(rows.end - 1).0 + 1
-    }
-
-    /// Returns the page that holds a row. In a sorted file, only this run's pages are read for it.
-    fn page_with(&self, row: u32) -> Result<&[u8], PlanError> {
-        let (segment, page) = (self.segment.number, self.footer.row(row).0);
-        match self.planner.page(segment, page) {
+    /// Returns the rows of a page, and the numbers of the run's among them. In a sorted file, only
+    /// this run's pages are read for it.
+    fn rows_in(&self, page: u32) -> Result<(PageRows<'_>, Range<u32>), PlanError> {
+        let segment = self.segment.number;
+        let bytes = match self.planner.page(segment, page) {
             Err(_) if self.segment.sorted.is_some() => {
-                let end = self.pages_of(self.rows()).end.min(page + PAGES_PER_READ);
-                Err(PlanError::Missing(PageBatch::new(segment, page..end)))
+                let end = self.pages.end.min(page + PAGES_PER_READ);
+                return Err(PlanError::Missing(PageBatch::new(segment, page..end)));
             }
-            result => result,
+            result => result?,
+        };
+        let rows = self.footer.rows_in(page, bytes);
+        let rows = rows.ok_or_else(|| malformed(self.segment))?;
+        let RunRecord { row_start, .. } = self.record;
+        let end = rows.numbers.end.min(row_start + self.record.rows);
+        let numbers = rows.numbers.start.max(row_start)..end;
+        if numbers.is_empty() {
+            return Err(malformed(self.segment));
         }
+        Ok((rows, numbers))
     }
 
-    fn row_in(&self, page: &[u8], number: u32) -> Result<RowRecord, PlanError> {
-        RowRecord::read(&page[self.footer.row(number).1..]).ok_or_else(|| self.malformed())
+    /// Returns the row that `select` chooses among the run's rows in a page.
+    fn row_of(&self, page: u32, select: fn(Range<u32>) -> u32) -> Result<Row, PlanError> {
+        let (mut rows, numbers) = self.rows_in(page)?;
+        let record = rows.get(select(numbers));
+        Ok(record.ok_or_else(|| malformed(self.segment))?.row)
     }
+}
 
-    fn malformed(&self) -> PlanError {
-        PlanError::Error(JournalError::Format {
-            file: self.segment.file,
-            found: 0,
-        })
-    }
+fn malformed(segment: &Segment) -> PlanError {
+    PlanError::Error(JournalError::Format {
+        file: segment.file,
+        found: 0,
+    })
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::entry::{Sequence, StreamId};
 use crate::error::JournalError;
 use crate::format::group::{Row, UNIT, rows_in};
-use crate::format::pages::{Footer, PageId, RowRecord, RunRecord, belongs_to, is_valid_page};
+use crate::format::pages::{Footer, PageId, RUNS_PER_PAGE, Record, belongs_to, is_valid_page};
 use crate::format::sorted::SortedHeader;
 use crate::index::parts::NONE;
 use crate::index::saved::SavedSegment;
@@ -296,8 +296,16 @@ pub struct FooterReader<'a> {
     pub second: Option<Footer>,
     /// The end of the pages that are needed next, and so are read together.
     needed_until: u32,
-    /// The number and the bytes of the page that `record` has verified last.
-    current: Option<(u32, Vec<u8>)>,
+    /// The number and the records of the page that `records` has parsed last.
+    current: Option<(u32, Vec<Record>)>,
+}
+
+/// Consecutive rows of a footer, with their pages and the number of their run.
+#[derive(Clone)]
+struct RowRange {
+    rows: Range<u32>,
+    pages: Range<u32>,
+    run: u32,
 }
 
 impl<'a> FooterReader<'a> {
@@ -368,85 +376,113 @@ impl<'a> FooterReader<'a> {
         &mut self,
         mut is_wanted: impl FnMut(StreamId) -> bool,
     ) -> Result<Option<Vec<FoundRow>>, JournalError> {
-        let footer = self.footer;
-        let (mut wanted, mut end) = (Vec::new(), 0);
-        self.needed_until = footer.run_pages();
-        for number in 0..footer.runs {
-            let Some(run) = self.run(number)?.filter(|run| run.row_start >= end) else {
+        let (mut wanted, mut last) = (Vec::new(), None::<RowRange>);
+        self.needed_until = self.footer.run_pages();
+        for number in 0..self.footer.runs {
+            let end = last.map_or(0, |it| it.rows.end);
+            let Some((stream, range)) = self.run(number)?.filter(|it| it.1.rows.start >= end)
+            else {
                 return Ok(None);
             };
-            end = run.row_start + run.rows;
-            if run.rows > 0 && is_wanted(run.stream) {
-                wanted.push((run.row_start..end, number));
+            if !range.rows.is_empty() && is_wanted(stream) {
+                wanted.push(range.clone());
             }
+            last = Some(range);
         }
-        wanted.push((end..footer.rows, NONE));
-        self.rows_in(&wanted)
+        wanted.push(self.unlinked_after(last));
+        self.rows_in(wanted)
     }
 
     /// Returns the rows without data, which are stored last, in staging order. Returns `None` if a
     /// page is invalid.
     pub fn unlinked_rows(&mut self) -> Result<Option<Vec<FoundRow>>, JournalError> {
-        let footer = self.footer;
-        self.needed_until = footer.run_pages();
-        let first = match footer.runs.checked_sub(1) {
-            Some(last) => self.run(last)?.map(|run| run.row_start + run.rows),
-            None => Some(0),
+        self.needed_until = self.footer.run_pages();
+        let last = match self.footer.runs.checked_sub(1) {
+            Some(last) => self.run(last)?.map(|(_, range)| Some(range)),
+            None => Some(None),
         };
-        first.map_or(Ok(None), |first| {
-            self.rows_in(&[(first..footer.rows, NONE)])
+        last.map_or(Ok(None), |last| {
+            self.rows_in(vec![self.unlinked_after(last)])
         })
     }
 
-    /// Returns a page from an offset on, or `None` if it is invalid. Consecutive records of one
-    /// page cost one checksum.
-    fn record(&mut self, (page, offset): (u32, usize)) -> Result<Option<&[u8]>, JournalError> {
-        if self.current.as_ref().is_none_or(|it| it.0 != page) {
-            self.current = self.page(page)?.map(|bytes| (page, bytes.to_vec()));
+    /// Returns the range of the rows that follow those of the last run, if there is one.
+    fn unlinked_after(&self, last: Option<RowRange>) -> RowRange {
+        let start = (0, self.footer.run_pages());
+        let (row, page) = last.map_or(start, |it| (it.rows.end, it.pages.end - 1));
+        RowRange {
+            rows: row..self.footer.rows,
+            pages: page..self.footer.pages(),
+            run: NONE,
         }
-        Ok(self.current.as_ref().map(|(_, bytes)| &bytes[offset..]))
     }
 
-    /// Returns a run, or `None` if its page is invalid or its rows are not in the footer.
-    fn run(&mut self, number: u32) -> Result<Option<RunRecord>, JournalError> {
-        let rows = self.footer.rows;
-        let run = self.record(self.footer.run(number))?.map(RunRecord::read);
-        Ok(run.filter(|it| {
-            it.row_start
-                .checked_add(it.rows)
-                .is_some_and(|end| end <= rows)
-        }))
+    /// Returns the records of a page, or `None` if it is invalid.
+    fn records(&mut self, page: u32) -> Result<Option<&[Record]>, JournalError> {
+        if self.current.as_ref().is_none_or(|it| it.0 != page) {
+            let footer = self.footer;
+            let records = self.page(page)?.and_then(|it| footer.records(page, it));
+            self.current = records.map(|records| (page, records));
+        }
+        Ok(self.current.as_ref().map(|(_, records)| &records[..]))
     }
 
-    /// Returns the rows of ascending ranges, each with the number of its run, in staging order.
+    /// Returns a run's stream and rows, or `None` if its page is invalid or the footer lacks them.
+    fn run(&mut self, number: u32) -> Result<Option<(StreamId, RowRange)>, JournalError> {
+        let (footer, place) = (self.footer, (number % RUNS_PER_PAGE) as usize);
+        let records = self.records(footer.run(number).0)?;
+        let Some(Record::Run(run)) = records.and_then(|it| it.get(place)) else {
+            return Ok(None);
+        };
+        let range = footer.pages_of(run).map(|pages| RowRange {
+            rows: run.row_start..run.row_start + run.rows,
+            pages,
+            run: number,
+        });
+        Ok(range.map(|range| (run.stream, range)))
+    }
+
+    /// Returns the rows of ascending ranges, in staging order.
     fn rows_in(
         &mut self,
-        ranges: &[(Range<u32>, u32)],
+        mut ranges: Vec<RowRange>,
     ) -> Result<Option<Vec<FoundRow>>, JournalError> {
-        let footer = self.footer;
-        let count = ranges.iter().map(|(rows, _)| rows.len()).sum();
+        ranges.retain(|range| !range.rows.is_empty());
+        let count = ranges.iter().map(|range| range.rows.len()).sum();
         let mut seen: Vec<(u32, FoundRow)> = Vec::with_capacity(count);
-        for adjacent in ranges.chunk_by(|one, next| one.0.end == next.0.start) {
-            let end = adjacent[adjacent.len() - 1].0.end;
-            self.needed_until = footer.row(end.saturating_sub(1)).0 + 1;
-            for (rows, run) in adjacent {
-                for number in rows.clone() {
-                    let record = self.record(footer.row(number))?.and_then(RowRecord::read);
-                    let Some(record) = record else {
+        for adjacent in ranges.chunk_by(|one, next| one.rows.end == next.rows.start) {
+            self.needed_until = adjacent[adjacent.len() - 1].pages.end;
+            for range in adjacent {
+                for page in range.pages.clone() {
+                    let Some(records) = self.records(page)? else {
                         return Ok(None);
                     };
-                    let found = FoundRow {
-                        item: 0,
-                        row: record.row,
-                        at: record.at,
-                        run: Some(*run),
-                        corrupt: false,
-                    };
-                    seen.push((record.number, found));
+                    seen.extend(range.rows_among(records));
                 }
             }
         }
         seen.sort_unstable_by_key(|(number, _)| *number);
-        Ok(Some(seen.into_iter().map(|(_, seen)| seen).collect()))
+        Ok((seen.len() == count).then(|| seen.into_iter().map(|(_, seen)| seen).collect()))
+    }
+}
+
+impl RowRange {
+    /// Returns the range's rows among a page's records, each with its number in staging order.
+    fn rows_among(&self, records: &[Record]) -> impl Iterator<Item = (u32, FoundRow)> {
+        let is_before = |it: &Record| matches!(it, Record::Row(row, _) if *row < self.rows.start);
+        let later = records[records.partition_point(is_before)..].iter();
+        later.map_while(|record| match record {
+            Record::Row(number, record) if *number < self.rows.end => {
+                let found = FoundRow {
+                    item: 0,
+                    row: record.row,
+                    at: record.at,
+                    run: Some(self.run),
+                    corrupt: false,
+                };
+                Some((record.number, found))
+            }
+            _ => None,
+        })
     }
 }

@@ -3,7 +3,7 @@
 use crate::entry::Sequence;
 use crate::error::JournalError;
 use crate::format::group::{HEADER_BYTES, Header, UNIT};
-use crate::format::superblock::{Superblock, VERSION_WITH_SORTING};
+use crate::format::superblock::Superblock;
 use crate::index::catalog::{Catalog, Segment, Tail};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Block, BlockPool, FileId};
@@ -28,8 +28,8 @@ impl Recovery<'_> {
             self.write_again(kept, log.verdict.flushed)?;
         }
         let mut superblock = next_session(before, &log.items, log.verdict.last);
-        if catalog.segments.values().any(|it| it.sorted.is_some()) {
-            superblock.version = VERSION_WITH_SORTING;
+        for header in catalog.segments.values().filter_map(|it| it.sorted) {
+            superblock.allow_sorted_file(header.footer.is_packed());
         }
         slots::store(&superblock, self.directory, self.pool)?;
         self.remove_torn(kept, torn, catalog)?;

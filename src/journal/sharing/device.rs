@@ -83,9 +83,15 @@ impl DeviceBudget {
         }
     }
 
+    /// Returns whether any shard has recently written a group.
+    #[inline]
+    pub fn has_producers(&self, now: Ticks) -> bool {
+        (now.0 as i64) < self.busy_until.get()
+    }
+
     /// Returns the cost that one shard may have in flight.
     pub fn shard_limit(&self, now: Ticks) -> u64 {
-        if now.0 as i64 >= self.busy_until.get() {
+        if !self.has_producers(now) {
             return IDLE_BYTES_MAX;
         }
         (self.group_bytes.get() as u64).max(BACKGROUND_BYTES_MAX.0)

@@ -10,18 +10,26 @@ use crate::entry::{EntryHead, Sequence};
 use crate::format::group::{SegmentPosition, UNIT};
 use crate::format::pages::{Footer, PageId, Record, belongs_to, is_valid_page};
 use crate::format::sorted::SortedHeader;
+use crate::index::cache::SortedBlocks;
 use crate::index::catalog::{Measured, Segment};
 use crate::write::writer::Writer;
 use thalweg_base::limits::READ_TRIES;
 use thalweg_base::{ByteCount, Position, is_planted};
-use thalweg_runtime::FileId;
+use thalweg_runtime::{Block, FileId};
 
 use super::layout::{Census, Layout};
 use super::payloads::{Mismatch, Payloads};
 use super::policy::{Reason, Rules, RunTotals};
 
-/// The footer pages that one turn processes: 1,792 rows.
-const PAGES_PER_STEP: u32 = 32;
+/// The pages of the source's footer that are read at once.
+const PAGES_PER_READ: u32 = 32;
+
+/// A turn processes pages until they had this many records, which takes about 0.1 ms. A request
+/// passes through several turns, and waits for the sorter in each.
+const RECORDS_PER_TURN: usize = 400;
+
+/// The sorted file replaces its source in the cache if that takes at most half of the cache.
+const KEPT_OUTPUT_SHARE: u64 = 2;
 
 /// A disk operation of a job.
 #[derive(Debug)]
@@ -53,7 +61,7 @@ enum Phase {
     /// The first pass over the source's footer.
     Counting(Census, RunTotals),
     /// The second pass, which writes the new footers.
-    Placing(Layout, SortedHeader),
+    Placing(Box<Layout>, SortedHeader),
     Copying(Payloads, SortedHeader),
     /// The headers wait until this write group is durable. Otherwise a crash could undo the trim or
     /// relocation for which a run was left out.
@@ -75,8 +83,13 @@ pub struct Job {
     pub measured: Measured,
     /// The sorted file and its length, once its creation has begun.
     pub target: Option<(FileId, ByteCount)>,
-    /// The memory that the job borrows from the cache.
-    pub memory_bytes: u64,
+    /// The memory that the copy takes, and what `output` adds to that.
+    copy_bytes: u64,
+    output_bytes: u64,
+    /// The blocks that were written, if they are to replace the source in the cache.
+    pub output: Option<SortedBlocks>,
+    /// The bytes of the source that are being processed, and their position.
+    input: Option<(u32, Bytes)>,
     /// The source's footer, and its next page in the current pass.
     footer: Footer,
     page: u32,
@@ -90,7 +103,12 @@ pub struct Job {
 impl Job {
     pub fn new(segment: &Segment, reason: Reason, rules: Rules, writer: &Writer) -> Option<Self> {
         let footer = segment.good_footer().filter(|footer| footer.runs > 0)?;
-        let census = Census::new(segment.used, footer.runs, &writer.settings);
+        let census = Census::new(
+            segment.used,
+            footer.runs,
+            writer.packs_rows,
+            &writer.settings,
+        );
         Some(Self {
             segment: segment.number,
             reason,
@@ -100,13 +118,25 @@ impl Job {
                 live: segment.live(),
             },
             target: None,
-            memory_bytes: 0,
+            copy_bytes: 0,
+            output_bytes: 0,
+            output: None,
+            input: None,
             footer,
             page: 0,
             phase: Phase::Counting(census, RunTotals::default()),
             queued: VecDeque::new(),
             attempts: 0,
         })
+    }
+
+    /// Returns the memory that the job borrows from the cache.
+    pub fn memory_bytes(&self) -> u64 {
+        match self.output {
+            Some(_) => self.copy_bytes + self.output_bytes,
+            None if self.is_copying() => self.copy_bytes,
+            None => 0,
+        }
     }
 
     /// Returns whether the job still has payloads to copy.
@@ -116,8 +146,11 @@ impl Job {
 
     /// Advances the job, after its last operation has completed.
     pub fn next(&mut self, writer: &mut Writer) -> Next {
+        // The cache has shrunk, and consumers at the tail need what is left of it.
+        self.output.take_if(|_| writer.pool.is_short());
         if let Some(Operation::Create(file, length)) = self.queued.front() {
-            if !writer.allow_sorted_files() {
+            let is_packed = matches!(self.phase, Phase::Placing(_, it) if it.footer.is_packed());
+            if !writer.allow_sorted_file(is_packed) {
                 return Next::Wait;
             }
             self.target = Some((*file, *length));
@@ -130,6 +163,10 @@ impl Job {
         if let Some(operation) = self.queued.pop_front() {
             return Next::Perform(operation);
         }
+        if let Some((at, bytes)) = self.input.take() {
+            self.process(at, bytes, writer);
+            return Next::Turn;
+        }
         let source = &writer.catalog.segments[&self.segment];
         match &mut self.phase {
             Phase::Counting(..) | Phase::Placing(..) | Phase::Identifying(_) => {
@@ -141,7 +178,6 @@ impl Job {
                 None => {
                     let header = *header;
                     self.phase = Phase::Committing(writer.newest_staged(), header);
-                    self.memory_bytes = 0;
                     Next::Perform(Operation::Flush(header.file))
                 }
             },
@@ -159,20 +195,44 @@ impl Job {
         }
     }
 
-    /// Processes the read that started at `at`. `bytes` is `None` if it failed or was short.
-    pub fn on_read(&mut self, at: u32, bytes: Option<&[u8]>, writer: &mut Writer) {
-        let is_valid = match (&self.phase, bytes) {
-            (_, None) => false,
-            (Phase::Copying(..), Some(bytes)) => {
-                self.copy(at, bytes, writer);
-                true
-            }
-            (_, Some(bytes)) => self.add_pages(bytes, writer),
-        };
-        self.attempts = if is_valid { 0 } else { self.attempts + 1 };
+    /// Accepts the read that started at `at`. `bytes` is `None` if it failed or was short.
+    pub fn on_read(&mut self, at: u32, bytes: Option<Bytes>) {
+        match bytes {
+            Some(bytes) => self.input = Some((at, bytes)),
+            None => self.on_invalid_read(),
+        }
+    }
+
+    fn on_invalid_read(&mut self) {
+        self.attempts += 1;
         if self.attempts >= READ_TRIES {
             self.phase = Phase::Failed(None);
         }
+    }
+
+    /// Does one turn's work on the input, and keeps it if more remains.
+    fn process(&mut self, at: u32, mut bytes: Bytes, writer: &mut Writer) {
+        if let Phase::Copying(..) = self.phase {
+            self.attempts = 0;
+            let has_more = self.copy(at, &bytes, writer);
+            self.input = has_more.then_some((at, bytes));
+            return;
+        }
+        let mut count = 0;
+        while count < RECORDS_PER_TURN && !bytes.is_empty() {
+            let Some(records) = self.parse(&bytes.split_to(UNIT), writer) else {
+                return self.on_invalid_read();
+            };
+            (self.page, self.attempts) = (self.page + 1, 0);
+            count += records.len();
+            for record in records {
+                self.add_record(record, writer);
+            }
+        }
+        let phase = std::mem::replace(&mut self.phase, Phase::Declined);
+        self.phase = self.after_pages(phase, writer);
+        let has_more = !bytes.is_empty() && !matches!(self.phase, Phase::Failed(_));
+        self.input = has_more.then_some((at, bytes));
     }
 
     /// Returns the next pages of the source's footer: either of runs or of rows.
@@ -182,33 +242,17 @@ impl Job {
         } else {
             self.footer.pages()
         };
-        self.page..end.min(self.page + PAGES_PER_STEP)
+        self.page..end.min(self.page + PAGES_PER_READ)
     }
 
-    /// Passes the records of `next_pages` to the current phase. Returns false if one is invalid.
-    fn add_pages(&mut self, bytes: &[u8], writer: &mut Writer) -> bool {
-        let Some(records) = self.parse(bytes, writer) else {
-            return false;
-        };
-        self.page = self.next_pages().end;
-        for record in records {
-            self.add_record(record, writer);
-        }
-        let phase = std::mem::replace(&mut self.phase, Phase::Declined);
-        self.phase = self.after_pages(phase, writer);
-        true
-    }
-
+    /// Returns the records of the next page of the source's footer, or `None` if it is invalid.
     fn parse(&self, bytes: &[u8], writer: &Writer) -> Option<Vec<Record>> {
-        let (segment, incarnation) = (self.segment, writer.settings.incarnation);
-        let mut records = Vec::new();
-        for (page, bytes) in self.next_pages().zip(bytes.chunks_exact(UNIT)) {
-            let is_intact = is_valid_page(bytes, incarnation, PageId { segment, page });
-            if !is_intact || !belongs_to(bytes, self.footer) {
-                return None;
-            }
-            records.extend(self.footer.records(page, bytes)?);
+        let (segment, page) = (self.segment, self.page);
+        let is_intact = is_valid_page(bytes, writer.settings.incarnation, PageId { segment, page });
+        if !is_intact || !belongs_to(bytes, self.footer) {
+            return None;
         }
+        let records = self.footer.records(page, bytes)?;
         let used = writer.catalog.segments[&segment].used;
         let is_inside = |record: &Record| match record {
             Record::Run(run) => run.row_start.saturating_add(run.rows) <= self.footer.rows,
@@ -245,7 +289,7 @@ impl Job {
         let is_last = self.page == self.footer.pages();
         match phase {
             Phase::Counting(mut census, totals) if self.page == self.footer.run_pages() => {
-                if !self.is_worth(&totals, totals.sorted_length(), writer) {
+                if !self.is_worth(&totals, totals.sorted_length(self.footer), writer) {
                     return Phase::Declined;
                 }
                 census.limits_checkpoints = self.reason == Reason::Waste;
@@ -253,16 +297,20 @@ impl Job {
             }
             Phase::Counting(census, totals) if is_last => self.create_file(census, &totals, writer),
             Phase::Placing(mut layout, header) => {
-                if let Some((page, bytes)) = layout.take_pages(&header, &writer.pool) {
-                    let positions = header.footers().map(|it| Position(it.page_at(page).into()));
-                    let write = |at| Operation::Write(header.file, at, bytes.clone());
+                while let Some((page, block)) = layout.take_pages(&header, &writer.pool) {
+                    let bytes = block.share(0..block.filled());
+                    let positions = header.footers().map(|it| it.page_at(page));
+                    let write =
+                        |at: u32| Operation::Write(header.file, Position(at.into()), bytes.clone());
                     self.queued.extend(positions.map(write));
+                    self.keep(positions[0], block);
                 }
                 if is_last {
                     return Phase::Copying(layout.into_payloads(&writer.settings), header);
                 }
                 Phase::Placing(layout, header)
             }
+            Phase::Identifying(_) if is_last => Phase::Failed(None),
             unchanged => unchanged,
         }
     }
@@ -306,11 +354,16 @@ impl Job {
         let create = Operation::Create(header.file, ByteCount(length));
         self.queued.push_back(create);
         self.page = 0;
-        self.memory_bytes = census.memory_bytes(&writer.settings);
-        Phase::Placing(Layout::new(census, &writer.settings), header)
+        let settings = &writer.settings;
+        let with_output = census.memory_bytes(true, settings);
+        let fits = with_output <= settings.cache_bytes.0 / KEPT_OUTPUT_SHARE;
+        self.output = (fits && writer.cache.has_part_of(self.segment)).then(SortedBlocks::default);
+        self.copy_bytes = census.memory_bytes(false, settings);
+        self.output_bytes = with_output - self.copy_bytes;
+        Phase::Placing(Box::new(Layout::new(census, settings)), header)
     }
 
-    /// Copies the payloads in a range of the source from the tail cache, or else reads that range.
+    /// Takes a range of the source from the tail cache, or else reads it.
     fn read_payloads(&mut self, range: Range<u32>, writer: &Writer) -> Next {
         let source = &writer.catalog.segments[&self.segment];
         let start = SegmentPosition {
@@ -322,21 +375,41 @@ impl Job {
         }
         let mut block = writer.pool.take(ByteCount(range.len() as u64));
         writer.cache.copy_to(start, block.spare());
-        self.copy(range.start, block.spare(), writer);
+        block.advance(range.len());
+        self.input = Some((range.start, block.freeze()));
         Next::Turn
     }
 
-    fn copy(&mut self, at: u32, source: &[u8], writer: &Writer) {
+    /// Copies the next payloads in `source`. Returns whether it has more.
+    fn copy(&mut self, at: u32, source: &[u8], writer: &Writer) -> bool {
         let Phase::Copying(payloads, header) = &mut self.phase else {
-            return;
+            return false;
         };
-        if let Err(mismatch) = payloads.copy(at, source, &writer.pool) {
-            self.page = self.footer.row(mismatch.row).0;
-            self.phase = Phase::Identifying(mismatch);
-            return;
+        let is_done = match payloads.copy(at, source, &writer.pool) {
+            Ok(is_done) => is_done,
+            Err(mismatch) => {
+                self.page = self.footer.run_pages();
+                self.phase = Phase::Identifying(mismatch);
+                return false;
+            }
+        };
+        let (file, step_bytes) = (header.file, payloads.step_bytes());
+        for (at, block) in payloads.take_chunks() {
+            for start in (0..block.filled()).step_by(step_bytes) {
+                let bytes = block.share(start..block.filled().min(start + step_bytes));
+                let at = Position(u64::from(at) + start as u64);
+                self.queued.push_back(Operation::Write(file, at, bytes));
+            }
+            self.keep(at, block);
         }
-        let write = |(at, bytes)| Operation::Write(header.file, at, bytes);
-        let writes = payloads.take_writes();
-        self.queued.extend(writes.into_iter().map(write));
+        !is_done
+    }
+
+    /// Keeps a block of the sorted file for the cache, if that is wanted.
+    fn keep(&mut self, at: u32, block: Block) {
+        let segment = self.segment;
+        if let Some(output) = &mut self.output {
+            output.add(SegmentPosition { segment, at }, block);
+        }
     }
 }

@@ -5,26 +5,33 @@
 //! a section. A payload that is longer than a step is stored after all sections, in the source's
 //! order, and passes through the buffer without filling it.
 //!
-//! The first pass sums the bytes of each step (`Census`). The second assigns the positions and
-//! encodes the new footer (`Layout`). Neither sorts anything, so both can stop after any page.
+//! The first pass sums the bytes of each step, and divides packed rows into pages (`Census`). The
+//! second assigns the positions and encodes the new footer (`Layout`). Neither sorts anything, so
+//! both can stop after any page.
 
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use crate::format::group::{Kind, UNIT};
+use crate::format::packed::{Packer, PageBreaks};
 use crate::format::pages::{Footer, PageId, RowRecord, RunRecord, seal_page};
 use crate::format::sorted::{FOOTER_AT, SortedHeader};
 use crate::index::totals::state_bytes_of;
 use crate::requests::Settings;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::BACKGROUND_BYTES_MAX;
-use thalweg_runtime::BlockPool;
+use thalweg_runtime::{Block, BlockPool};
 
 use super::payloads::{Move, Payloads};
 
 /// The sorter's buffer takes 1/8 of the cache.
 const BUFFER_SHARE: u64 = 8;
+
+/// A section can end only at multiples of 1/8 of the buffer. The first pass does not know the
+/// sections yet, but so it knows of most payloads that they will follow the previous one.
+const SECTION_ENDS_PER_BUFFER: u64 = 8;
+
+/// The pages of the new footer are written in batches of this many.
+const PAGES_PER_WRITE: u32 = 32;
 
 /// A chunk has at least this many steps, so that tests with small chunks have small steps.
 const STEPS_PER_CHUNK_MIN: u64 = 8;
@@ -47,6 +54,12 @@ struct Step {
 pub struct Census {
     step_bytes: u32,
     steps: Vec<Step>,
+    /// A section starts at a multiple of this many steps.
+    section_unit: usize,
+    /// The pages of the rows, if they are packed.
+    breaks: Option<PageBreaks>,
+    /// The unit of steps in which the last kept payload starts, unless that is large.
+    last_unit: Option<usize>,
     /// The numbers of the rows of live runs, ascending.
     live: Vec<Range<u32>>,
     live_payload_bytes: u64,
@@ -78,26 +91,29 @@ pub struct Layout {
     /// The encoded footer from `first_page` on. Its last page may be incomplete.
     pages: Vec<u8>,
     first_page: u32,
+    /// The rows of the incomplete page, and the number of complete pages, if rows are packed.
+    packer: Packer,
+    packed_pages: u32,
 }
 
 impl Census {
     /// Starts the census of a source that has `used` bytes and `runs` runs.
-    pub fn new(used: u32, runs: u32, settings: &Settings) -> Self {
+    pub fn new(used: u32, runs: u32, packs_rows: bool, settings: &Settings) -> Self {
         let step_bytes = (settings.chunk_bytes.0 / STEPS_PER_CHUNK_MIN).min(BACKGROUND_BYTES_MAX.0);
         let step_bytes = step_bytes.next_multiple_of(UNIT as u64) as u32;
+        let unit_bytes = settings.cache_bytes.0 / BUFFER_SHARE / SECTION_ENDS_PER_BUFFER;
         Self {
             step_bytes,
+            section_unit: (unit_bytes / u64::from(step_bytes)).max(1) as usize,
+            breaks: packs_rows.then(PageBreaks::default),
+            last_unit: None,
             steps: vec![Step::default(); (used / step_bytes + 1) as usize],
             live: Vec::new(),
             live_payload_bytes: 0,
             checkpoints: Vec::new(),
             checkpoint_bytes: 0,
             limits_checkpoints: false,
-            footer: Footer {
-                at: FOOTER_AT,
-                runs,
-                rows: 0,
-            },
+            footer: Footer::plain(FOOTER_AT, runs, 0),
             payload_bytes: 0,
         }
     }
@@ -135,7 +151,14 @@ impl Census {
             return;
         }
         let length = record.row.length;
-        let step = &mut self.steps[(record.at / self.step_bytes) as usize];
+        let step = (record.at / self.step_bytes) as usize;
+        if let Some(breaks) = &mut self.breaks {
+            let unit = (length <= self.step_bytes).then_some(step / self.section_unit);
+            breaks.add(record, unit.is_some() && unit == self.last_unit);
+            self.last_unit = unit;
+            self.footer.packed_pages = breaks.first_rows.len() as u32;
+        }
+        let step = &mut self.steps[step];
         step.rows += 1;
         if length > self.step_bytes {
             step.large_bytes += length;
@@ -146,12 +169,19 @@ impl Census {
         self.payload_bytes += length;
     }
 
-    /// Returns the most memory that the second pass and the copy take.
-    pub fn memory_bytes(&self, settings: &Settings) -> u64 {
-        // A section's first and last chunk are shared with its neighbours.
-        let buffer = settings.cache_bytes.0 / BUFFER_SHARE + 2 * settings.chunk_bytes.0;
+    /// Returns the most memory that the second pass and the copy take. `keeps_output` tells whether
+    /// the first footer and the payloads stay in memory after they are written.
+    pub fn memory_bytes(&self, keeps_output: bool, settings: &Settings) -> u64 {
+        let payload_bytes = u64::from(self.payload_bytes);
+        let output = if keeps_output {
+            // The pool rounds a block of pages up by as much as half.
+            payload_bytes + self.footer.bytes() * 3 / 2
+        } else {
+            // A section's first and last chunk are shared with its neighbours.
+            payload_bytes.min(settings.cache_bytes.0 / BUFFER_SHARE + 2 * settings.chunk_bytes.0)
+        };
         let moves = u64::from(self.footer.rows) * size_of::<Move>() as u64;
-        moves + buffer.min(u64::from(self.payload_bytes)) + settings.chunk_bytes.0
+        moves + output + settings.chunk_bytes.0
     }
 
     fn keeps(&self, number: u32, record: &RowRecord) -> bool {
@@ -176,12 +206,13 @@ impl Layout {
         let mut cursors = vec![0];
         let mut section_of = Vec::new();
         let mut end = 0;
-        for step in &census.steps {
-            if u64::from(end + step.bytes - cursors[cursors.len() - 1]) > buffer_bytes {
+        for steps in census.steps.chunks(census.section_unit) {
+            let bytes: u32 = steps.iter().map(|step| step.bytes).sum();
+            if u64::from(end + bytes - cursors[cursors.len() - 1]) > buffer_bytes {
                 cursors.push(end);
             }
-            section_of.push(cursors.len() - 1);
-            end += step.bytes;
+            section_of.extend(steps.iter().map(|_| cursors.len() - 1));
+            end += bytes;
         }
         let mut large_of = Vec::new();
         for step in &census.steps {
@@ -202,6 +233,8 @@ impl Layout {
             rows_done: 0,
             pages: Vec::new(),
             first_page: 0,
+            packer: Packer::default(),
+            packed_pages: 0,
         }
     }
 
@@ -213,6 +246,11 @@ impl Layout {
         }
         run.row_start = self.row_start;
         self.row_start += run.rows;
+        run.packed_pages = self.census.breaks.as_ref().map_or([0; 2], |breaks| {
+            let last = self.row_start.saturating_sub(1);
+            let page_of = |row| self.census.footer.run_pages() + breaks.page_of(row);
+            [run.row_start.min(last), last].map(page_of)
+        });
         run.write(self.slot(self.census.footer.run(self.runs_done)));
         self.runs_done += 1;
     }
@@ -234,25 +272,43 @@ impl Layout {
             self.moves[step].push(Move::new(number, &record, to, is_served));
         }
         record.at = self.payloads_at() + to;
-        record.write(self.slot(self.census.footer.row(self.rows_done)));
+        self.encode_row(&record);
         self.rows_done += 1;
     }
 
-    /// Takes the footer pages that are complete, with the number of the first.
-    pub fn take_pages(&mut self, header: &SortedHeader, pool: &BlockPool) -> Option<(u32, Bytes)> {
+    fn encode_row(&mut self, record: &RowRecord) {
         let footer = self.census.footer;
-        let end = if self.runs_done < footer.runs {
-            footer.run(self.runs_done).0
-        } else if self.rows_done < footer.rows {
-            footer.row(self.rows_done).0
-        } else {
-            footer.pages()
+        let Some(breaks) = &self.census.breaks else {
+            return record.write(self.slot(footer.row(self.rows_done)));
         };
-        let first = std::mem::replace(&mut self.first_page, end);
-        let length = (end - first) as usize * UNIT;
-        if length == 0 {
+        self.packer.add(record);
+        if breaks.ends_page(self.packed_pages, self.rows_done) {
+            let start = self.pages.len();
+            self.pages.resize(start + UNIT, 0);
+            (self.packer).finish_page(&mut self.pages[start..], self.rows_done + 1);
+            self.packed_pages += 1;
+        }
+    }
+
+    /// Takes the next batch of footer pages if it is complete, with the number of the first.
+    pub fn take_pages(&mut self, header: &SortedHeader, pool: &BlockPool) -> Option<(u32, Block)> {
+        let footer = self.census.footer;
+        let complete = if self.runs_done < footer.runs {
+            footer.run(self.runs_done).0
+        } else if self.rows_done == footer.rows {
+            footer.pages()
+        } else if footer.is_packed() {
+            footer.run_pages() + self.packed_pages
+        } else {
+            footer.row(self.rows_done).0
+        };
+        let first = self.first_page;
+        let end = footer.pages().min(first + PAGES_PER_WRITE);
+        if first == end || complete < end {
             return None;
         }
+        self.first_page = end;
+        let length = (end - first) as usize * UNIT;
         let mut block = pool.take(ByteCount(length as u64));
         for (page, bytes) in (first..end).zip(self.pages.chunks_exact_mut(UNIT)) {
             let segment = header.segment;
@@ -260,7 +316,7 @@ impl Layout {
             block.append(bytes);
         }
         self.pages.drain(..length);
-        Some((first, block.freeze()))
+        Some((first, block))
     }
 
     /// Returns the copy of the payloads, after all rows were added.

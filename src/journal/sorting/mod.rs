@@ -9,11 +9,13 @@
 //! sealed segment hold, so a copy that was planned before them stays valid.
 //!
 //! Start reading at `sorter`. `policy` selects the segments, and `job` has the steps for one of
-//! them: `layout` assigns the new positions, and `payloads` copies the bytes.
+//! them: `layout` assigns the new positions, and `payloads` copies the bytes. `pace` spreads
+//! those steps over time.
 
 pub mod policy;
 pub mod sorter;
 
 mod job;
 mod layout;
+mod pace;
 mod payloads;

@@ -5,14 +5,15 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use crate::format::group::{UNIT, padded};
 use crate::format::pages::RowRecord;
 use crate::requests::Settings;
+use thalweg_base::ByteCount;
 use thalweg_base::crc::crc32c_append;
-use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Block, BlockPool};
+
+/// One turn copies this many payloads, which takes about 0.1 ms.
+const MOVES_PER_TURN: usize = 256;
 
 /// The copy of one payload. A segment can have 600,000, so this is small.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +60,8 @@ pub struct Payloads {
     /// The moves, by the step in which they start.
     moves: Vec<Vec<Move>>,
     step: usize,
+    /// The number of that step's moves that are done.
+    moves_done: usize,
     step_bytes: u32,
     /// The move that continues in `step`.
     unfinished: Option<Progress>,
@@ -67,7 +70,8 @@ pub struct Payloads {
     /// Chunks have the size of the tail cache's, whose memory they borrow.
     chunk_bytes: usize,
     chunks: Vec<Option<Chunk>>,
-    complete: Vec<(Position, Bytes)>,
+    /// The chunks that have all their bytes, each with its position in the sorted file.
+    complete: Vec<(u32, Block)>,
 }
 
 impl Move {
@@ -96,6 +100,7 @@ impl Payloads {
         Self {
             moves,
             step: 0,
+            moves_done: 0,
             step_bytes,
             unfinished: None,
             target,
@@ -124,34 +129,61 @@ impl Payloads {
         None
     }
 
-    /// Copies the payloads in `source`, which has the bytes of `next_range` and starts at `at`.
-    pub fn copy(&mut self, at: u32, source: &[u8], pool: &BlockPool) -> Result<(), Mismatch> {
-        let moves = std::mem::take(&mut self.moves[self.step]);
-        let moves = moves.into_iter().map(|of| Progress {
-            of,
-            done: 0,
-            head_sum: 0,
-            body_sum: 0,
-        });
-        for mut progress in self.unfinished.take().into_iter().chain(moves) {
-            let Progress { of, done, .. } = progress;
-            let rest = &source[(of.from + done - at) as usize..];
-            let bytes = &rest[..rest.len().min((of.length - done) as usize)];
-            self.store((of.to + done) as usize, bytes, pool);
-            progress.add(bytes);
-            if progress.done < of.length {
-                self.unfinished = Some(progress);
-            } else if of.is_verified && progress.head_sum ^ progress.body_sum != of.sum {
-                return Err(Mismatch { row: of.row });
-            }
+    /// Copies the next payloads in `source`, which has the bytes of `next_range` and starts at
+    /// `at`. Returns whether it has copied the last of them.
+    pub fn copy(&mut self, at: u32, source: &[u8], pool: &BlockPool) -> Result<bool, Mismatch> {
+        if let Some(progress) = self.unfinished.take_if(|_| self.moves_done == 0) {
+            self.advance(progress, at, source, pool)?;
         }
-        self.step += 1;
-        Ok(())
+        let count = self.moves[self.step].len();
+        let end = count.min(self.moves_done + MOVES_PER_TURN);
+        for number in self.moves_done..end {
+            let progress = Progress {
+                of: self.moves[self.step][number],
+                done: 0,
+                head_sum: 0,
+                body_sum: 0,
+            };
+            self.advance(progress, at, source, pool)?;
+        }
+        self.moves_done = end;
+        if end == count {
+            self.moves[self.step] = Vec::new();
+            (self.step, self.moves_done) = (self.step + 1, 0);
+        }
+        Ok(end == count)
     }
 
-    /// Takes the output that is complete, in writes of at most a step.
-    pub fn take_writes(&mut self) -> Vec<(Position, Bytes)> {
+    /// Takes the chunks that are complete, each with its position in the sorted file.
+    pub fn take_chunks(&mut self) -> Vec<(u32, Block)> {
         std::mem::take(&mut self.complete)
+    }
+
+    /// Returns the length of the longest read or write.
+    pub fn step_bytes(&self) -> usize {
+        self.step_bytes as usize
+    }
+
+    /// Copies what `source` has of one payload, and verifies the payload if that was its end.
+    #[inline(always)]
+    fn advance(
+        &mut self,
+        mut progress: Progress,
+        at: u32,
+        source: &[u8],
+        pool: &BlockPool,
+    ) -> Result<(), Mismatch> {
+        let Progress { of, done, .. } = progress;
+        let rest = &source[(of.from + done - at) as usize..];
+        let bytes = &rest[..rest.len().min((of.length - done) as usize)];
+        self.store((of.to + done) as usize, bytes, pool);
+        progress.add(bytes);
+        if progress.done < of.length {
+            self.unfinished = Some(progress);
+        } else if of.is_verified && progress.head_sum ^ progress.body_sum != of.sum {
+            return Err(Mismatch { row: of.row });
+        }
+        Ok(())
     }
 
     fn store(&mut self, mut to: usize, mut bytes: &[u8], pool: &BlockPool) {
@@ -178,11 +210,7 @@ impl Payloads {
         let length = padded(range.len());
         block.spare()[range.len()..length].fill(0);
         block.advance(length);
-        for start in (0..length).step_by(self.step_bytes as usize) {
-            let at = Position(u64::from(self.target.start) + (range.start + start) as u64);
-            let end = length.min(start + self.step_bytes as usize);
-            self.complete.push((at, block.share(start..end)));
-        }
+        (self.complete).push((self.target.start + range.start as u32, block));
     }
 }
 

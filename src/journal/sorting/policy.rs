@@ -96,7 +96,7 @@ impl Rules {
         // Counters that are estimates still give the share of the payloads in that file.
         let live = segment.live();
         let share = u128::from(length) * u128::from(live.payload_bytes());
-        let payload_bytes = (share / u128::from(live.needed_bytes().max(1))) as u64;
+        let payload_bytes = (share / u128::from(segment.needed_bytes().max(1))) as u64;
         let dead_bytes = segment
             .file_bytes(self.segment_bytes)
             .saturating_sub(length);
@@ -119,12 +119,12 @@ fn is_measured(segment: &Segment) -> bool {
 
 /// Estimates the length that the segment's sorted file would have now.
 pub fn sorted_length(segment: &Segment) -> u64 {
-    let needed = segment.live().needed_bytes();
+    let needed = segment.needed_bytes();
     match segment.sort.measured {
         None => needed.saturating_add(2 * UNIT as u64),
         // Folding changes the counters, but not what is live.
         Some(it) if segment.folded > 0 && is_measured(segment) => it.length,
-        Some(it) => (it.length.saturating_add(needed)).saturating_sub(it.live.needed_bytes()),
+        Some(it) => (it.length.saturating_add(needed)).saturating_sub(segment.bytes_for(it.live)),
     }
 }
 
@@ -191,13 +191,14 @@ impl RunTotals {
         true
     }
 
-    /// Returns the length of a sorted file that has only the live runs, after all were added.
-    pub fn sorted_length(&self) -> u64 {
-        let footer = Footer {
-            at: FOOTER_AT,
-            runs: self.runs,
-            rows: self.live_rows,
-        };
+    /// Estimates the length of a sorted file that has only the live runs, after all were added. Its
+    /// rows are taken to be as long as those of the `source` footer.
+    pub fn sorted_length(&self, source: Footer) -> u64 {
+        let mut footer = Footer::plain(FOOTER_AT, self.runs, self.live_rows);
+        if source.is_packed() {
+            let pages = u64::from(self.live_rows) * u64::from(source.packed_pages);
+            footer.packed_pages = pages.div_ceil(source.rows.into()) as u32;
+        }
         SortedHeader::length_for(footer, self.live_payload_bytes)
     }
 

@@ -9,7 +9,6 @@ use std::ops::Range;
 use crate::cleaning::cleaner::UNWRITTEN_BYTES_MAX;
 use crate::entry::{EntryHead, Index};
 use crate::files::next::Need;
-use crate::format::group::SegmentPosition;
 use crate::format::pages::RunId;
 use crate::format::sorted::SortedHeader;
 use crate::index::catalog::{Measured, pin, unpin};
@@ -24,6 +23,7 @@ use thalweg_base::{ByteCount, Position, Span, Ticks};
 use thalweg_runtime::{DiskDone, DiskOp, DiskOutput, Ticket};
 
 use super::job::{Job, Next, Operation};
+use super::pace::Pace;
 use super::policy::{Reason, Rules, RunTotals, observe, sorted_length};
 
 /// The pause of all sorting after a failed write.
@@ -90,6 +90,10 @@ pub struct Sorter {
     delay: Span,
     due: BTreeSet<Due>,
     job: Option<Job>,
+    /// The job's pace while producers write.
+    pace: Option<Pace>,
+    /// When `step` must be called, if the job waits for its pace.
+    pub wake_at: Option<Ticks>,
     in_flight: Option<(Ticket, Expected)>,
     paused_until: Ticks,
     /// Whether `step` has work that waits for nothing.
@@ -129,8 +133,8 @@ impl Sorter {
             is_idle = steady_for >= self.delay && *number == open;
             let is_replayed = (replay_from..open).contains(number);
             if is_replayed {
-                let (whole, live) = (segment.file_bytes(rules.segment_bytes), segment.live());
-                survey.replayed_unneeded_bytes += whole.saturating_sub(live.needed_bytes());
+                let whole = segment.file_bytes(rules.segment_bytes);
+                survey.replayed_unneeded_bytes += whole.saturating_sub(segment.needed_bytes());
             }
             let Some(reason) = rules.possible_reason(segment) else {
                 continue;
@@ -200,7 +204,7 @@ impl Sorter {
     /// Returns the memory that the sorter borrows from the cache.
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
-        self.job.as_ref().map_or(0, |job| job.memory_bytes)
+        self.job.as_ref().map_or(0, Job::memory_bytes)
     }
 
     /// Returns the length of the file that is being written, or 0.
@@ -217,7 +221,7 @@ impl Sorter {
         tickets: &mut Tickets,
         disk: &mut Vec<DiskOp>,
     ) {
-        self.wants_turn = false;
+        (self.wants_turn, self.wake_at) = (false, None);
         if self.in_flight.is_some() {
             return;
         }
@@ -239,8 +243,34 @@ impl Sorter {
         if may_yield && writer.unwritten_bytes() > UNWRITTEN_BYTES_MAX.0 {
             return;
         }
+        // Padding alone makes the segments of a light load wasteful, so the reason cannot decide.
+        let is_paced = writer.scheduler.device.has_producers(writer.now)
+            && job.is_copying()
+            && writer.exceeded_limit().is_none();
+        let pace = self.pace.as_mut().filter(|_| is_paced);
+        self.wake_at = pace.as_ref().and_then(|it| it.wait(writer.now));
+        if self.wake_at.is_some() {
+            return;
+        }
+        let next = job.next(writer);
+        if let Some(pace) = pace {
+            pace.on_step(writer.now, &next);
+        }
+        self.perform(next, writer, reads, tickets, disk);
+    }
+
+    /// Does what the job has asked for.
+    fn perform(
+        &mut self,
+        next: Next,
+        writer: &mut Writer,
+        reads: &mut Reads,
+        tickets: &mut Tickets,
+        disk: &mut Vec<DiskOp>,
+    ) {
+        let job = self.job.as_ref().expect("only a job has steps");
         let number = job.segment;
-        match job.next(writer) {
+        match next {
             Next::Perform(operation) => self.submit(operation, tickets.allocate(), writer, disk),
             Next::Turn => self.wants_turn = true,
             Next::Wait => {}
@@ -274,10 +304,13 @@ impl Sorter {
         };
         match (expected, done.result) {
             (Expected::Bytes(range), Ok(DiskOutput::Read(block))) => {
-                let bytes = block.filled_bytes().get(..range.len());
-                job.on_read(range.start, bytes, writer);
+                let is_whole = block.filled() >= range.len();
+                job.on_read(
+                    range.start,
+                    is_whole.then(|| block.freeze().slice(..range.len())),
+                );
             }
-            (Expected::Bytes(range), _) => job.on_read(range.start, None, writer),
+            (Expected::Bytes(range), _) => job.on_read(range.start, None),
             (Expected::Written(length), Ok(DiskOutput::Written(count))) if count == length => {
                 self.counts.written_bytes += count.0;
             }
@@ -332,6 +365,7 @@ impl Sorter {
         }
         self.job = Job::new(segment, reason, rules, writer);
         if self.job.is_some() {
+            self.pace = Pace::of(&writer.catalog, due.segment, self.due.len());
             pin(&mut writer.catalog, due.segment);
             // The last job has changed the free space.
             writer.files.survey();
@@ -406,11 +440,9 @@ impl Sorter {
             segment.file,
             segment.file_bytes(writer.settings.segment_bytes),
         );
-        let is_cached = writer.cache.has_all_from(SegmentPosition {
-            segment: number,
-            at: 0,
-        });
-        writer.catalog.switch_to_sorted(header, is_cached);
+        let output = self.job.as_mut().and_then(|job| job.output.take());
+        writer.cache.switch_to_sorted(number, output);
+        writer.catalog.switch_to_sorted(header);
         reads.forget_segment(number);
         if writer.files.is_space_low() {
             // A recycled file would go to producers, and not return the sorted file's space.

@@ -12,6 +12,7 @@ use crate::entry::{Index, Sequence, StreamId, Term};
 use crate::format::group::{
     HEADER_BYTES, Header, Kind, ROW_BYTES, Row, UNIT, VERSION, padded, put, rows,
 };
+use crate::format::packed::Packer;
 use crate::format::pages::{
     FOOTER_ROW_BYTES, Footer, PageBatch, PageId, ROWS_PER_PAGE, RUNS_PER_PAGE, RowRecord, RunId,
     RunRecord, seal_page,
@@ -177,11 +178,7 @@ const PAGE: PageId = PageId {
     page: 16,
 };
 
-const FOOTER: Footer = Footer {
-    at: 0,
-    runs: RUNS_PER_PAGE,
-    rows: ROWS_PER_PAGE,
-};
+const FOOTER: Footer = Footer::plain(0, RUNS_PER_PAGE, ROWS_PER_PAGE);
 
 /// Returns two encoded footer pages.
 fn pages(random: &mut Random) -> Vec<u8> {
@@ -201,6 +198,7 @@ fn pages(random: &mut Random) -> Vec<u8> {
                 segment: random.below(9) as u32,
                 run: 0,
             },
+            packed_pages: [0; 2],
         };
         record.write(&mut runs[footer.run(number).1..]);
     }
@@ -265,6 +263,26 @@ fn read_pages(bytes: &[u8]) -> bool {
 #[test]
 fn corrupt_footer_pages_never_panic_and_are_parsed_in_bounded_memory() {
     fuzz_parser("footer", pages, seal_pages, read_pages);
+}
+
+#[test]
+fn corrupt_pages_of_packed_rows_never_panic_and_are_parsed_in_bounded_memory() {
+    let footer = Footer {
+        packed_pages: 1,
+        ..FOOTER
+    };
+    let page = |random: &mut Random| {
+        let (mut packer, mut page) = (Packer::default(), vec![0; UNIT]);
+        for number in 0..40 {
+            let (row, at) = (some_row(random, b"a payload"), 64);
+            packer.add(&RowRecord { row, at, number });
+        }
+        packer.finish_page(&mut page, 40);
+        page
+    };
+    let read = |bytes: &[u8]| bytes.len() == UNIT && footer.records(1, bytes).is_some();
+
+    fuzz_parser("packed", page, |_| {}, read);
 }
 
 fn part(first: i64, segment: u32) -> Part {
@@ -335,6 +353,11 @@ fn corrupt_segment_tables_never_panic_and_are_parsed_in_bounded_memory() {
 
 #[test]
 fn a_corrupt_header_of_a_sorted_file_is_rejected_or_has_valid_positions() {
+    fuzz_sorted_header(0, 56);
+    fuzz_sorted_header(1, 60);
+}
+
+fn fuzz_sorted_header(packed_pages: u32, checksum_at: usize) {
     let header = SortedHeader {
         incarnation: INCARNATION,
         segment: 2,
@@ -346,13 +369,18 @@ fn a_corrupt_header_of_a_sorted_file_is_rejected_or_has_valid_positions() {
         length: 8 * UNIT as u32,
         footer: Footer {
             at: FOOTER_AT,
+            packed_pages,
             ..FOOTER
         },
     };
     let valid = header.encode(&BlockPool::default());
     let fix_checksum = |bytes: &mut [u8]| {
-        if bytes.len() >= 60 {
-            put(bytes, 56, crc32c(&bytes[..56]).to_le_bytes());
+        if bytes.len() >= checksum_at + 4 {
+            put(
+                bytes,
+                checksum_at,
+                crc32c(&bytes[..checksum_at]).to_le_bytes(),
+            );
         }
     };
     let read = |bytes: &[u8]| {
@@ -367,7 +395,7 @@ fn a_corrupt_header_of_a_sorted_file_is_rejected_or_has_valid_positions() {
 
     fuzz_parser(
         "sorted header",
-        |_| valid[..60].to_vec(),
+        |_| valid[..checksum_at + 4].to_vec(),
         fix_checksum,
         read,
     );

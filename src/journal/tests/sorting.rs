@@ -14,12 +14,20 @@ impl World {
             is_enabled: true,
             delay: Span::seconds(10),
         };
+        if self.packs_rows {
+            self.journal.pack_rows();
+        }
         self.journal.sort(settings, self.now);
         self.journal.survey();
     }
 
     pub fn tick_and_sort(&mut self) {
         self.tick();
+        self.finish_sorting();
+    }
+
+    /// Runs the jobs that are due, and lets the time pass that paced jobs need.
+    pub fn finish_sorting(&mut self) {
         self.settle();
         while self.journal.rewrites_on() {
             self.settle();
@@ -87,7 +95,7 @@ impl World {
 }
 
 /// Returns a journal with the sizes of a broker that has this much cache.
-fn full_size(cache_mib: u64) -> World {
+pub fn full_size(cache_mib: u64) -> World {
     let settings = Settings {
         cache_bytes: ByteCount::mib(cache_mib),
         index_cache_bytes: ByteCount::mib(cache_mib / 8),
@@ -97,7 +105,7 @@ fn full_size(cache_mib: u64) -> World {
 }
 
 /// Returns a journal with four sealed segments of small entries, and empty caches.
-fn scattered() -> World {
+pub fn scattered() -> World {
     let mut world = World::new(2);
     world.interleave(12, 250, 260);
     world.restart_cold();
@@ -105,7 +113,12 @@ fn scattered() -> World {
 }
 
 fn sorted() -> World {
+    sorted_with(true)
+}
+
+fn sorted_with(packs_rows: bool) -> World {
     let mut world = scattered();
+    world.packs_rows = packs_rows;
     world.sort_all();
     assert!(world.sorted().len() >= 4, "{:?}", world.journal.segments());
     world
@@ -114,7 +127,7 @@ fn sorted() -> World {
 #[test]
 fn a_cold_replay_reads_about_what_it_returns_and_the_cache_budget_holds() {
     for (length, rounds, bytes_max, reads_max) in
-        [(1_000, 2_000, 1.3, 20.0), (150, 4_000, 1.8, 40.0)]
+        [(1_000, 2_000, 1.3, 20.0), (150, 4_000, 1.4, 40.0)]
     {
         let mut world = full_size(64);
         for _ in 0..10 {
@@ -241,6 +254,84 @@ fn sorted_segments_stay_in_the_tail_cache_but_are_verified_on_the_device() {
 }
 
 #[test]
+fn followers_get_no_groups_from_before_a_sorted_segment() {
+    let mut world = World::new(5);
+    let before = world.journal.sealed();
+    world.interleave(12, 250, 260);
+    assert!(world.journal.sealed_after(before).is_some());
+
+    world.sort_all();
+    let after = world.journal.sealed();
+    world.interleave(12, 3, 260);
+
+    assert!(world.journal.sealed_after(before).is_none());
+    let groups = world.journal.sealed_after(after).expect("in memory");
+    assert_eq!(groups.flat_map(|group| group.entries()).count(), 36);
+}
+
+#[test]
+fn beside_producers_a_job_is_spread_over_less_time_than_its_segment_took_to_fill() {
+    let mut world = full_size(256);
+    // The journal does not know how long its first segment has taken.
+    world.settle();
+    world.journal.writer.end_segment();
+    let (mut began, mut sealed) = (None, None);
+    let start = world.now.ticks;
+    for millis in 1.. {
+        world.now.ticks = start + Span::millis(millis);
+        if millis % 1_000 == 0 {
+            let settings = SortSettings {
+                is_enabled: true,
+                delay: Span::seconds(2),
+            };
+            world.journal.sort(settings, world.now);
+        }
+        world.interleave(32, 1, 300);
+        (0..4).for_each(|_| while world.step() {});
+        sealed = sealed.or((world.journal.writer.open_segment() > 2).then_some(millis));
+        began = began.or((world.journal.sorter.counts.written_bytes > 0).then_some(millis));
+        if let (Some(began), Some(fill), [_]) = (began, sealed, &world.sorted()[..]) {
+            let taken = millis - began;
+            assert!((fill / 4..fill).contains(&taken), "{taken} of {fill}");
+            return;
+        }
+        assert!(millis < 30_000, "nothing is sorted");
+    }
+}
+
+#[test]
+fn beside_producers_a_footer_is_encoded_with_pauses_and_ends_without_them() {
+    let mut world = full_size(256);
+    world.interleave(64, 100, 20);
+    world.journal.writer.end_segment();
+    let sealed_at = world.now.ticks;
+
+    world.interleave(64, 10, 20);
+    assert!(!world.journal.segments()[0].indexed);
+    world.settle();
+
+    assert!(world.journal.segments()[0].indexed);
+    assert!(world.now.ticks.since(sealed_at) >= Span::millis(8));
+    world.crash_and_reopen();
+}
+
+#[test]
+fn producers_that_outrun_the_pace_of_footers_do_not_hold_back_checkpoints() {
+    let settings = Settings {
+        segment_bytes: ByteCount::mib(1),
+        ..settings()
+    };
+    let mut world = World::with(6, settings);
+
+    // No time passes, so a pause would never end.
+    world.interleave(64, 500, 50);
+
+    let writer = &world.journal.writer;
+    assert!(writer.open_segment() > 5);
+    assert!(writer.replay_from() + 2 >= writer.open_segment());
+}
+
+#[test]
 fn continuous_readers_do_not_hold_back_the_sorter() {
     let mut world = scattered();
     (0..3).for_each(|_| world.tick());
@@ -264,6 +355,8 @@ fn continuous_readers_do_not_hold_back_the_sorter() {
 fn low_space_or_a_write_error_pauses_only_the_sorter_and_removes_its_file() {
     for is_full in [true, false] {
         let mut world = scattered();
+        // A packed file would free space, for which the sorter does not pause.
+        world.packs_rows = false;
         (0..3).for_each(|_| world.tick());
         while world.journal.sorter.counts.written_bytes == 0 {
             world.step();
@@ -352,14 +445,19 @@ fn each_repair_in_a_sorted_file_reports_the_next_damaged_entry_without_a_reader(
 
 #[test]
 fn no_single_header_footer_page_or_table_is_needed() {
-    let header = sorted().sorted()[1];
+    check_single_damage(false, 3);
+    check_single_damage(true, 4);
+}
+
+fn check_single_damage(packs_rows: bool, version: u16) {
+    let header = sorted_with(packs_rows).sorted()[1];
     let pages = header.footers().into_iter();
     let pages = pages.flat_map(|it| (0..it.pages()).map(move |page| it.page_at(page).into()));
     for (at, has_table) in pages
         .chain(header.positions().map(|it| it.0))
         .flat_map(|at| [(at, true), (at, false)])
     {
-        let mut world = sorted();
+        let mut world = sorted_with(packs_rows);
         world.disk.corrupt(header.file, at + 20);
         if !has_table {
             world.disk.remove(FileId(0)).expect("it exists");
@@ -370,14 +468,21 @@ fn no_single_header_footer_page_or_table_is_needed() {
         let segment = world.journal.segments()[1];
         let check = world.journal.check_segment(&mut world.disk, &segment);
         assert_eq!(check.expect("it reads").bad, [thalweg_base::Position(at)]);
-        assert_eq!(world.journal.writer.superblock.version, 3);
+        assert_eq!(world.journal.writer.superblock.version, version);
     }
 }
 
 #[test]
 fn a_page_that_is_damaged_in_both_footers_costs_only_its_rows() {
-    let mut world = sorted();
+    check_lost_page(sorted_with(false));
+    check_lost_page(sorted_with(true));
+}
+
+fn check_lost_page(mut world: World) {
     let header = world.sorted()[1];
+    let at = thalweg_base::Position(header.footer.page_at(3).into());
+    let page = world.disk.read(header.file, at, ByteCount::kib(4));
+    let records = (header.footer).records(3, page.expect("it reads").filled_bytes());
     for footer in header.footers() {
         world.disk.corrupt(header.file, footer.page_at(3).into());
     }
@@ -392,7 +497,7 @@ fn a_page_that_is_damaged_in_both_footers_costs_only_its_rows() {
         }
     }
 
-    assert_eq!(lost, crate::format::pages::ROWS_PER_PAGE);
+    assert_eq!(lost, records.expect("the page was valid").len());
 }
 
 #[test]

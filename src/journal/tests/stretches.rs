@@ -11,13 +11,14 @@ const STREAMS: std::ops::Range<u64> = 16..22;
 type Outcome = Result<(Index, Vec<u8>), Index>;
 
 /// Returns a journal with sorted files, some of whose entries have been removed.
-fn sorted_world(seed: u64) -> World {
+fn cached_world(seed: u64) -> World {
     let settings = Settings {
         segment_bytes: ByteCount::mib(2),
         index_cache_bytes: ByteCount::kib([64, 8 << 10][seed as usize % 2]),
         ..settings()
     };
     let mut world = World::with(seed, settings);
+    world.packs_rows = seed % 4 != 2;
     // A rewrite shortens the entries that it keeps to 700 bytes.
     let rewrites = seed.is_multiple_of(3);
     let (length_min, rounds) = if rewrites { (700, 1_200) } else { (20, 3_000) };
@@ -46,6 +47,11 @@ fn sorted_world(seed: u64) -> World {
     world.sort_all();
     let first = world.random.below(1_000) as i64;
     world.trim(STREAMS.end - 1, first);
+    world
+}
+
+fn sorted_world(seed: u64) -> World {
+    let mut world = cached_world(seed);
     world.restart_cold();
     world
 }
@@ -157,6 +163,23 @@ fn stretches_have_the_same_bytes_and_errors_as_plain_reads() {
     }
 
     assert!(merged > 100 && failed > 20, "{merged}, {failed}");
+}
+
+#[test]
+fn stretches_from_the_cache_have_the_same_bytes_as_plain_reads() {
+    for seed in [1, 2] {
+        let mut world = cached_world(seed);
+        world.disk.reads = 0;
+
+        let mut merged = 0;
+        for _ in 0..100 {
+            let request = draw_request(&mut world);
+            merged += usize::from(check(&mut world, request, seed).0);
+        }
+
+        assert!(merged > 20, "{merged}");
+        assert_eq!(world.disk.reads, 0);
+    }
 }
 
 fn from_the_start(world: &World, entries_max: usize) -> ReadRequest {

@@ -135,6 +135,7 @@ pub struct World {
     pub finished: Vec<ReadDone>,
     /// Whether new entries are relaxed, with a flush deadline of 5 ms.
     pub relaxed: bool,
+    pub packs_rows: bool,
 }
 
 pub fn settings() -> Settings {
@@ -177,6 +178,7 @@ impl World {
             removals: Vec::new(),
             finished: Vec::new(),
             relaxed: false,
+            packs_rows: true,
         }
     }
 

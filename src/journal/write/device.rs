@@ -133,12 +133,14 @@ impl Writer {
             return;
         }
         let unflushed = self.appender.unflushed_from();
-        let Some(writer) = self.footers.next(&self.catalog, &self.settings, unflushed) else {
+        (self.footers).start_next(&self.catalog, &self.settings, unflushed);
+        let has_producers = self.scheduler.device.has_producers(self.now);
+        let encoded = (self.footers).encode(self.now, has_producers, &self.catalog, &self.pool);
+        let Some(writer) = encoded else {
             return;
         };
-        let length = ByteCount(writer.next_bytes());
         let ticket = tickets.allocate();
-        let op = writer.next(&self.catalog, &self.pool, ticket);
+        let (op, length) = writer.next(&self.catalog, ticket);
         self.scheduler.submit_write(op, disk);
         self.footers.in_flight = true;
         self.in_flight.insert(ticket, Purpose::Footer { length });
@@ -202,6 +204,9 @@ impl Writer {
         }
         let (tail, is_writing) = (self.appender.tail(), !self.is_all_written());
         if let Some(op) = (self.files).next_zeroes(tail, is_writing, &self.pool, tickets) {
+            if let DiskOp::Write { data, .. } = &op {
+                self.counts.zeroed.0 += data.len() as u64;
+            }
             self.scheduler.submit_write(op, disk);
         }
     }

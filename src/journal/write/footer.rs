@@ -5,6 +5,10 @@
 //! every row, so sealing itself costs nothing. Pages are encoded 128 KiB at a time, each slice
 //! after the previous one is written, which bounds the work per turn.
 //!
+//! A run's rows lie far apart in the index, so each costs a cache miss, and a slice 0.5 ms. With
+//! small batches, the slices of one footer would fill 0.1 s of turns and set the producers' p99. So
+//! while those write, a slice is encoded a few pages at a time, with pauses.
+//!
 //! One flush at the end makes the footer durable. Until then the segment's index stays in memory,
 //! and recovery scans the segment.
 
@@ -18,11 +22,19 @@ use crate::index::catalog::{Catalog, Segment};
 use crate::index::parts::{NONE, Part};
 use crate::index::segment::SegmentIndex;
 use crate::requests::Settings;
-use thalweg_base::{ByteCount, Position};
+use thalweg_base::{ByteCount, Position, Span, Ticks};
 use thalweg_runtime::{Block, BlockPool, DiskOp, FileId, Ticket};
 
 /// The maximum number of pages per write, which bounds the encoding time in one turn.
 const PAGES_PER_SLICE: u32 = 32;
+
+/// Beside producers, this many pages are encoded at most once per interval: 0.1 ms of every 0.5.
+const PAGES_PER_PACED_TURN: u32 = 6;
+const PACED_INTERVAL: Span = Span::micros(500);
+/// The producers' turns drive a paced footer. A timer does only if none comes for this long.
+const PACED_WAIT_MAX: Span = Span::millis(2);
+/// A footer is no longer paced once the next segment has 1/4 of the bytes of its own.
+const PACED_FILL_SHARE: u32 = 4;
 
 /// The footers that sealed segments still lack.
 #[derive(Debug)]
@@ -32,6 +44,8 @@ pub struct Footers {
     writer: Option<FooterWriter>,
     /// Whether a footer write or flush is in flight.
     pub in_flight: bool,
+    /// When pages were last encoded without completing a slice.
+    paused_at: Option<Ticks>,
 }
 
 impl Footers {
@@ -40,6 +54,7 @@ impl Footers {
             due: due.into(),
             writer: None,
             in_flight: false,
+            paused_at: None,
         }
     }
 
@@ -66,23 +81,47 @@ impl Footers {
         self.due.retain(|due| *due != segment);
     }
 
-    /// Returns the footer writer to advance, if any. `unflushed` is the oldest segment with
+    /// Starts the next footer unless one is being written. `unflushed` is the oldest segment with
     /// unflushed groups.
-    pub fn next(
-        &mut self,
-        catalog: &Catalog,
-        settings: &Settings,
-        unflushed: Option<u32>,
-    ) -> Option<&mut FooterWriter> {
-        while self.writer.is_none() {
-            let number = self.due.front().copied()?;
-            if unflushed.is_some_and(|segment| segment <= number) {
-                return None;
-            }
-            self.due.pop_front();
+    pub fn start_next(&mut self, catalog: &Catalog, settings: &Settings, unflushed: Option<u32>) {
+        let is_flushed = |number: &mut u32| unflushed.is_none_or(|segment| *number < segment);
+        while self.writer.is_none()
+            && let Some(number) = self.due.pop_front_if(is_flushed)
+        {
             self.writer = writer_for(catalog, settings, number);
         }
-        self.writer.as_mut()
+    }
+
+    /// Encodes the pages that are due. Returns the writer if its next operation is ready.
+    pub fn encode(
+        &mut self,
+        now: Ticks,
+        has_producers: bool,
+        catalog: &Catalog,
+        pool: &BlockPool,
+    ) -> Option<&mut FooterWriter> {
+        let writer = self.writer.as_mut()?;
+        // Checkpoints wait until no footer is due, so this one must end long before the next seal.
+        let open = catalog.segments.values().next_back()?;
+        let may_wait = self.due.is_empty() && open.used < writer.footer.at / PACED_FILL_SHARE;
+        let is_paced = has_producers && may_wait && writer.footer.pages() > PAGES_PER_SLICE;
+        if is_paced && self.paused_at.is_some_and(|at| now < at + PACED_INTERVAL) {
+            return None;
+        }
+        let pages = if is_paced {
+            PAGES_PER_PACED_TURN
+        } else {
+            PAGES_PER_SLICE
+        };
+        let is_ready = writer.encode(pages, catalog, pool);
+        self.paused_at = (!is_ready).then_some(now);
+        is_ready.then_some(writer)
+    }
+
+    /// Returns when `encode` must be called again, if a slice is incomplete.
+    #[inline]
+    pub fn wake_at(&self) -> Option<Ticks> {
+        self.paused_at.map(|at| at + PACED_WAIT_MAX)
     }
 
     /// Handles a completed footer write, or the final flush, which publishes the footer. Returns
@@ -134,6 +173,8 @@ pub struct FooterWriter {
     incarnation: u64,
     phase: Phase,
     next_page: u32,
+    /// The pages before `next_page` that are not written yet.
+    slice: Option<Block>,
     next_run: u32,
     /// Rows of the runs before `next_run`, while runs are written.
     row_start: u32,
@@ -149,14 +190,15 @@ impl FooterWriter {
     pub fn new(segment: &Segment, index: &SegmentIndex, incarnation: u64) -> Self {
         Self {
             segment: segment.number,
-            footer: Footer {
-                at: segment.used,
-                runs: index.runs.len() as u32,
-                rows: index.entries.len() as u32,
-            },
+            footer: Footer::plain(
+                segment.used,
+                index.runs.len() as u32,
+                index.entries.len() as u32,
+            ),
             incarnation,
             phase: Phase::Writing,
             next_page: 0,
+            slice: None,
             next_run: 0,
             row_start: 0,
             rows_of: 0,
@@ -166,37 +208,39 @@ impl FooterWriter {
         }
     }
 
-    /// Returns the write of the next pages, or the final flush.
-    pub fn next(&mut self, catalog: &Catalog, pool: &BlockPool, ticket: Ticket) -> DiskOp {
-        let segment = &catalog.segments[&self.segment];
-        let index = segment
-            .index
-            .as_ref()
-            .expect("an index is kept until its footer is durable");
-        let first = self.next_page;
-        let count = (self.footer.pages() - first).min(PAGES_PER_SLICE);
-        if count == 0 {
-            self.phase = Phase::Flushing;
-            let file = segment.file;
-            return DiskOp::Flush { ticket, file };
+    /// Encodes up to `pages_max` pages. Returns whether the slice or the footer is complete.
+    fn encode(&mut self, pages_max: u32, catalog: &Catalog, pool: &BlockPool) -> bool {
+        let index = catalog.segments[&self.segment].index.as_ref();
+        let index = index.expect("an index is kept until its footer is durable");
+        let slice_end = (self.next_page + 1).next_multiple_of(PAGES_PER_SLICE);
+        let left = slice_end.min(self.footer.pages()) - self.next_page;
+        if left > 0 {
+            let new = || pool.take(ByteCount(u64::from(left) * UNIT as u64));
+            let mut block = self.slice.take().unwrap_or_else(new);
+            for _ in 0..left.min(pages_max) {
+                self.fill_page(catalog, index, &mut block);
+            }
+            self.slice = Some(block);
         }
-        let mut block = pool.take(ByteCount(u64::from(count) * UNIT as u64));
-        for _ in 0..count {
-            self.fill_page(catalog, index, &mut block);
-        }
-        DiskOp::Write {
-            ticket,
-            file: segment.file,
-            at: Position(u64::from(self.footer.at) + u64::from(first) * UNIT as u64),
-            data: block.freeze(),
-            durable: false,
-        }
+        left <= pages_max
     }
 
-    /// Returns the size of the next write, or 0 for the flush.
-    pub fn next_bytes(&self) -> u64 {
-        let pages = self.footer.pages() - self.next_page;
-        u64::from(pages.min(PAGES_PER_SLICE)) * UNIT as u64
+    /// Returns the write of the encoded slice with its length, or else the final flush.
+    pub fn next(&mut self, catalog: &Catalog, ticket: Ticket) -> (DiskOp, ByteCount) {
+        let file = catalog.segments[&self.segment].file;
+        let Some(block) = self.slice.take() else {
+            self.phase = Phase::Flushing;
+            return (DiskOp::Flush { ticket, file }, ByteCount(0));
+        };
+        let length = ByteCount(block.filled() as u64);
+        let write = DiskOp::Write {
+            ticket,
+            file,
+            at: Position(u64::from(self.footer.page_at(self.next_page)) - length.0),
+            data: block.freeze(),
+            durable: false,
+        };
+        (write, length)
     }
 
     /// Returns the footer's end position in the segment.

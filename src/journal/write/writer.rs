@@ -5,7 +5,7 @@ use crate::entry::{Index, Placed, Sequence, StreamId};
 use crate::error::JournalError;
 use crate::files::next::{Files, FilesFound, Need};
 use crate::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
-use crate::format::superblock::{Superblock, VERSION_WITH_SORTING};
+use crate::format::superblock::{Superblock, VERSION_WITH_PACKING};
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::requests::Settings;
@@ -53,6 +53,7 @@ pub struct Counts {
     pub entries: u64,
     pub staged: ByteCount,
     pub written: ByteCount,
+    pub zeroed: ByteCount,
 }
 
 /// The recovered state from which a writer starts.
@@ -105,6 +106,8 @@ pub struct Writer {
     pub(super) version: u16,
     /// Whether sorting is enabled, and not paused after a failed write.
     pub may_sort: bool,
+    /// Whether new sorted files get packed rows.
+    pub packs_rows: bool,
     /// Whether the disk lacks the space for a sorted file, so that the cleaner must free some.
     pub sorter_lacks_space: bool,
     pub activity: Activity,
@@ -169,6 +172,7 @@ impl Writer {
             superblock_in_flight: false,
             version: start.superblock.version,
             may_sort: false,
+            packs_rows: start.superblock.version >= VERSION_WITH_PACKING,
             sorter_lacks_space: false,
             activity: Activity::new(now.ticks),
             pool,
@@ -243,10 +247,10 @@ impl Writer {
         Ok(placed)
     }
 
-    /// Raises the format version for sorted files. Returns true once that is durable.
-    pub fn allow_sorted_files(&mut self) -> bool {
-        self.superblock.version = VERSION_WITH_SORTING;
-        self.version == VERSION_WITH_SORTING
+    /// Raises the format version for a sorted file. Returns true once that is durable.
+    pub fn allow_sorted_file(&mut self, is_packed: bool) -> bool {
+        self.superblock.allow_sorted_file(is_packed);
+        self.version == self.superblock.version
     }
 
     /// Returns whether scattered segments are sorted. On low space the sorter only reclaims.
@@ -266,11 +270,8 @@ impl Writer {
     /// Returns the bytes of the sealed segments' files that no entry and no stream state needs.
     pub fn sealed_dead_bytes(&self) -> u64 {
         let (totals, segment_bytes) = (self.catalog.totals, self.settings.segment_bytes);
-        let open = self.catalog.segments[&self.open_segment()].live();
-        let needed = totals
-            .live
-            .needed_bytes()
-            .saturating_sub(open.needed_bytes());
+        let open = &self.catalog.segments[&self.open_segment()];
+        let needed = totals.needed_bytes().saturating_sub(open.needed_bytes());
         let sealed = self.catalog.file_bytes(segment_bytes) - segment_bytes.0;
         sealed.saturating_sub(needed.saturating_add(totals.state_bytes))
     }
@@ -460,6 +461,7 @@ impl Writer {
             return false;
         }
         self.footers.forget(number);
+        self.cache.forget_sorted(number);
         if let Some(segment) = self.catalog.remove_segment(number) {
             self.release_file(
                 segment.file,
@@ -553,6 +555,8 @@ impl Writer {
         // If that time has passed, the group waits for the device, whose completion brings a turn.
         let write = self.lingers_until().max(self.paced_until());
         let write = write.filter(|until| *until > self.now);
-        Ticks::earliest([flush, seal, write])
+        let footer = self.footers.wake_at();
+        let footer = footer.filter(|at| *at > self.now && !self.closing);
+        Ticks::earliest([flush, seal, write, footer])
     }
 }

@@ -13,8 +13,9 @@ use thalweg_cluster::Recovery;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_journal::Settings;
 
-/// The newest layout of a data directory that this version reads and writes.
-pub const FORMAT: u32 = 1;
+/// The newest layout of a data directory that this version reads and writes. Format 2 differs
+/// from 1 only in the default of `journal.pack.enable`.
+pub const FORMAT: u32 = 2;
 
 /// The valid segment sizes. In practice only powers of two are written.
 const SEGMENT_SIZES: RangeInclusive<u64> = SMALL_SEGMENT_BYTES.0..=SEGMENT_BYTES.0;
@@ -125,6 +126,12 @@ impl Manifest {
             });
         }
         self
+    }
+
+    /// Returns the default of `journal.pack.enable`. It is off in a directory of an earlier
+    /// release, which could not open it again.
+    pub fn packs_rows(&self) -> bool {
+        self.format >= 2
     }
 
     /// Returns the journal settings for a shard.

@@ -62,7 +62,9 @@ impl ReplicaManager {
             };
             let (result, taken) = match state {
                 ReadState::Done(result) => {
-                    let batches = result.as_ref().map_or(0, |part| part.batches.len());
+                    let batches = result
+                        .as_ref()
+                        .map_or(0, |part| part.batches.len() + part.stretch_weight);
                     batches_left = batches_left.saturating_sub(batches);
                     let bytes = result.as_ref().map_or(0, FetchedPart::bytes) as u64;
                     found += bytes;
@@ -218,9 +220,9 @@ impl ReplicaManager {
         };
         FetchedPart {
             plan: part.plan,
+            stretch_weight: stretch_weight(&batches),
             batches,
             aborted,
-            stretch_weight: 0,
         }
     }
 
@@ -274,10 +276,7 @@ impl ReplicaManager {
             // Retention, compaction or a deletion has removed aborted transactions during the read.
             // Their records would pass for committed ones, so the client is to fetch again.
             (Ok(_), Ok(fetched)) if has_forgotten(&fetched.plan) => Err(LogError::NotLeader),
-            (Ok(batches), Ok(fetched)) => Ok(FetchedPart {
-                stretch_weight: stretch_weight(&batches),
-                ..self.with_batches(fetched.clone(), batches)
-            }),
+            (Ok(batches), Ok(fetched)) => Ok(self.with_batches(fetched.clone(), batches)),
             (Err(error), Ok(fetched)) => {
                 Err(self.partitions.read_error(fetched.plan.stream, error))
             }
@@ -316,10 +315,16 @@ fn without_records(plan: ReadPlan) -> FetchedPart {
 }
 
 /// Estimates `FetchedPart::stretch_weight` from the size of the first batch of each slice.
+#[inline]
 fn stretch_weight(slices: &[Slice]) -> usize {
+    // The first slice is a single batch. A stretch has at least one record per batch.
+    let long = slices
+        .iter()
+        .skip(1)
+        .filter(|it| it.head.count as usize > ENTRIES_PER_SLICE);
     let further_batches = |slice: &Slice| {
         let size = BatchHeader::parse(&slice.payload).ok()?.size()?;
         (slice.payload.len() / size).checked_sub(1)
     };
-    slices.iter().filter_map(further_batches).sum::<usize>() / ENTRIES_PER_SLICE
+    long.filter_map(further_batches).sum::<usize>() / ENTRIES_PER_SLICE
 }

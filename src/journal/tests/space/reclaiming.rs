@@ -250,7 +250,7 @@ fn a_long_delay_does_not_keep_the_files_of_segments_that_were_sealed_early() {
         world.interleave(50, 40, 150);
         world.now.ticks = world.now.ticks + Span::seconds(5);
         world.journal.sort(settings, world.now);
-        while world.step() || world.journal.rewrites_on() {}
+        world.finish_sorting();
     }
 
     let segments = world.journal.segments();

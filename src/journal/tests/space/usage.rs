@@ -15,7 +15,14 @@ fn check_usage(world: &World) -> DiskUsage {
 
 #[test]
 fn the_usage_adds_up_to_the_files_through_sorting_deletion_and_a_restart() {
+    check_usage_over_time(false, 146..180);
+    // These files are small, so their runs and their half-empty pages count for much.
+    check_usage_over_time(true, 50..90);
+}
+
+fn check_usage_over_time(packs_rows: bool, index_bytes: std::ops::Range<u64>) {
     let mut world = World::new(1);
+    world.packs_rows = packs_rows;
     let segment = settings().segment_bytes.0;
     world.settle();
     assert!(check_usage(&world).spare.0 > segment * 19 / 10);
@@ -26,14 +33,18 @@ fn the_usage_adds_up_to_the_files_through_sorting_deletion_and_a_restart() {
     world.sort_all();
     let sorted = check_usage(&world);
     assert_eq!(sorted.batches.0, 8_000 * 300);
-    assert!((146..180).contains(&(sorted.index.0 / 8_000)), "{sorted:?}");
+    assert!(
+        index_bytes.contains(&(sorted.index.0 / 8_000)),
+        "{sorted:?}"
+    );
     assert!(sorted.dead.0 < sorted.batches.0 / 3, "{sorted:?}");
 
     (16..26).for_each(|stream| world.drop_stream(stream));
     world.truncate(30, 150);
     world.settle();
     let deleted = check_usage(&world);
-    assert!(deleted.dead.0 > sorted.dead.0 + 2_000 * 440, "{deleted:?}");
+    let freed = 2_000 * (294 + index_bytes.start);
+    assert!(deleted.dead.0 > sorted.dead.0 + freed, "{deleted:?}");
 
     world.restart_cold();
     world.settle();

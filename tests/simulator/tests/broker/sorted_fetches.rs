@@ -82,12 +82,27 @@ fn check(part: &PartitionData, from: i64, log: &Log) -> Vec<usize> {
     batches.iter().map(|(_, batch)| batch.len()).collect()
 }
 
-/// Returns a restarted broker whose partitions begin in sorted files.
-fn sorted_broker() -> (Broker, Vec<Log>) {
-    let mut broker = Broker::start_with(2, |config| {
-        config.journal.segment_bytes = ByteCount::mib(2);
-        config.journal.chunk_bytes = ByteCount::kib(256);
-    });
+fn with_small_segments(config: &mut thalweg_shard::ShardConfig) {
+    config.journal.cache_bytes = ByteCount::mib(32);
+    config.journal.segment_bytes = ByteCount::mib(2);
+    config.journal.chunk_bytes = ByteCount::kib(256);
+}
+
+fn with_packed_rows(config: &mut thalweg_shard::ShardConfig) {
+    with_small_segments(config);
+    let key = thalweg_admin::BrokerKey::find("journal.pack.enable").unwrap();
+    let broker = std::sync::Arc::make_mut(&mut config.broker);
+    broker.set(key, "true").unwrap();
+}
+
+/// Returns a broker whose partitions begin in sorted files, which it still has in its cache.
+fn sorted_broker(packs_rows: bool) -> (Broker, Vec<Log>) {
+    let configure = if packs_rows {
+        with_packed_rows
+    } else {
+        with_small_segments
+    };
+    let mut broker = Broker::start_with(2, configure);
     broker.create_topic("t", PARTITIONS);
     let (socket, edits) = (
         broker.connect(),
@@ -98,14 +113,24 @@ fn sorted_broker() -> (Broker, Vec<Log>) {
     broker.advance(Span::seconds(60));
     let sorted = metric_by_shard(&broker.world, 2, "thalweg_journal_sorted_segments");
     assert!(sorted.iter().all(|count| *count > 0), "{sorted:?}");
+    (broker, logs)
+}
+
+fn empty_caches(broker: &mut Broker) {
     broker.world.crash(false);
     broker.boot(2);
-    (broker, logs)
+}
+
+/// Returns the bytes that fetches have read from the disk, which is this metric's first sample.
+fn read_bytes(broker: &Broker) -> u64 {
+    let shards = metric_by_shard(&broker.world, 2, "thalweg_journal_read_bytes_total");
+    shards.iter().sum()
 }
 
 #[test]
 fn a_fetch_of_several_shards_with_large_limits_reads_its_stretches_once() {
-    let (mut broker, _) = sorted_broker();
+    let (mut broker, _) = sorted_broker(true);
+    empty_caches(&mut broker);
     let socket = broker.connect();
     let starts = Vec::from_iter((0..PARTITIONS).map(|it| ("t", it, 0)));
     let mut request = fetch_of(&starts, 0, 0);
@@ -116,19 +141,28 @@ fn a_fetch_of_several_shards_with_large_limits_reads_its_stretches_once() {
     let parts = fetch(&mut broker, socket, request);
 
     let fetched = parts.iter().flat_map(|it| &it.records).map(Bytes::len);
-    // The first sample of this metric is that of fetches.
-    let read = metric_by_shard(&broker.world, 2, "thalweg_journal_read_bytes_total");
-    let ratio = read.iter().sum::<u64>() as f64 / fetched.sum::<usize>() as f64;
-    assert!((1.0..2.0).contains(&ratio), "{ratio}");
+    let ratio = read_bytes(&broker) as f64 / fetched.sum::<usize>() as f64;
+    assert!((1.0..1.3).contains(&ratio), "{ratio}");
 }
 
 #[test]
 fn fetches_of_sorted_records_return_whole_batches_within_their_limits() {
-    let (mut broker, logs) = sorted_broker();
+    for packs_rows in [false, true] {
+        let (mut broker, logs) = sorted_broker(packs_rows);
+
+        check_random_fetches(&mut broker, &logs);
+        assert_eq!(read_bytes(&broker), 0, "the sorted files are cached");
+        empty_caches(&mut broker);
+        check_random_fetches(&mut broker, &logs);
+        assert!(read_bytes(&broker) > 0);
+    }
+}
+
+fn check_random_fetches(broker: &mut Broker, logs: &[Log]) {
     let mut random = Random::with_seed(2);
     let socket = broker.connect();
 
-    let whole = fetch(&mut broker, socket, fetch_of(&[("t", 0, 0)], 0, 0));
+    let whole = fetch(broker, socket, fetch_of(&[("t", 0, 0)], 0, 0));
     assert!(check(&whole[0], 0, &logs[0]).len() > FETCH_BATCHES_MAX);
     for _ in 0..100 {
         let starts = (0..PARTITIONS).map(|it| ("t", it, random.below(5_000) as i64));
@@ -141,7 +175,7 @@ fn fetches_of_sorted_records_return_whole_batches_within_their_limits() {
         }
 
         let mut sizes = Vec::new();
-        for part in fetch(&mut broker, socket, request) {
+        for part in fetch(broker, socket, request) {
             let index = part.partition_index as usize;
             let found = check(&part, starts[index].2, &logs[index]);
             assert!(found.len() == 1 || found.iter().sum::<usize>() <= partition_max as usize);

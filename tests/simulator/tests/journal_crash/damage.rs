@@ -25,6 +25,8 @@ pub enum Corruption {
     MisdirectedWrite,
     /// A segment's index is corrupt.
     BadFooter,
+    /// A page of packed rows is corrupt.
+    BadPackedPage,
     /// A header of a sorted file is corrupt.
     BadHeader,
     /// The write group with the newest segment table is corrupt.
@@ -36,12 +38,13 @@ pub enum Corruption {
 }
 
 /// The corruptions to rotate through. Misdirected writes appear twice, as they do the most damage.
-const CORRUPTIONS: [Corruption; 9] = [
+const CORRUPTIONS: [Corruption; 10] = [
     Corruption::BitFlip,
     Corruption::BadSector,
     Corruption::MisdirectedWrite,
     Corruption::MisdirectedWrite,
     Corruption::BadFooter,
+    Corruption::BadPackedPage,
     Corruption::BadHeader,
     Corruption::BadTable,
     Corruption::LostTruncation,
@@ -62,6 +65,10 @@ pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
     let opened = open(&mut disk, settings, START, None).expect("an empty disk opens");
     let (journal, _) = opened.expect("nothing crashed");
     let mut harness = Harness::new(disk, journal, Model::default(), random.next_u64(), START);
+    if matches!(kind, Corruption::BadPackedPage) {
+        (harness.sorts, harness.is_disk_fast) = (true, true);
+        harness.journal.pack_rows();
+    }
     for _ in 0..200 + random.below(if harness.is_disk_fast { 4_000 } else { 1_000 }) {
         harness.step();
     }
@@ -74,7 +81,8 @@ pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
         Corruption::BadSector => disk.spoil(),
         Corruption::MisdirectedWrite => disk.misplace(),
         Corruption::BadFooter => rot_page(&mut disk, b"TWF1"),
-        Corruption::BadHeader => rot_page(&mut disk, b"TWO1"),
+        Corruption::BadPackedPage => rot_packed_page(&mut disk, &harness.journal, &mut random),
+        Corruption::BadHeader => rot_page(&mut disk, b"TWO"),
         Corruption::BadTable => rot_table(&mut disk, &harness.journal),
         Corruption::BadCheckpoint => rot_checkpoint(&mut disk, settings, &mut random),
         Corruption::LostTruncation => {
@@ -104,6 +112,26 @@ fn rot_page(disk: &mut SimDisk, start: &[u8]) -> Option<(FileId, Position)> {
     let is_done = disk.rot_page_of(start, 50);
     let location = disk.corruptions().last().filter(|_| is_done)?;
     Some((location.file, Position(location.range.start)))
+}
+
+/// Flips a bit in a page of packed rows, in the first footer of a sorted file.
+fn rot_packed_page(
+    disk: &mut SimDisk,
+    journal: &Journal,
+    random: &mut Random,
+) -> Option<(FileId, Position)> {
+    let mut directory = disk.directory(BlockPool::default(), None);
+    let mut pages = Vec::new();
+    for segment in journal.segments().iter().filter(|it| it.sorted) {
+        let bytes = read(&mut directory, segment.file, 0..segment.used.0);
+        let footer = bytes.chunks(PAGE_BYTES as usize).skip(1);
+        let footer = footer.take_while(|page| page.starts_with(b"TWF1"));
+        // Only pages of packed rows have a row count in their header.
+        let packed = footer.filter(|page| page[40..42] != [0, 0]);
+        pages.extend(packed.map(|page| page[..24].to_vec()));
+    }
+    let start = pages.get(random.below(pages.len().max(1) as u64) as usize)?;
+    rot_page(disk, start)
 }
 
 /// Flips a bit in the header of the write group that the newer superblock names.

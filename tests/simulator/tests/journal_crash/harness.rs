@@ -36,6 +36,8 @@ pub struct Harness {
     /// Whether the disk keeps up with the writers, so that background work gets far.
     pub is_disk_fast: bool,
     pub sorts: bool,
+    /// Packed rows are turned on after this many sorted files, so that a journal has both kinds.
+    plain_files: usize,
     /// Whether an operation on a sorted file has begun or ended since this was last reset.
     pub has_sorter_acted: bool,
     sorted_files: BTreeSet<FileId>,
@@ -123,6 +125,7 @@ impl Harness {
             is_one_busy: random.one_in(2),
             is_disk_fast: random.one_in(2),
             sorts: !random.one_in(3),
+            plain_files: [0, 2, 1, usize::MAX][seed as usize % 4],
             has_sorter_acted: false,
             sorted_files: BTreeSet::new(),
             sorter_tickets: BTreeSet::new(),
@@ -324,6 +327,16 @@ impl Harness {
     pub fn turn(&mut self) {
         let mut ops = Vec::new();
         self.journal.end_turn(self.now, &self.model, &mut ops);
+        // A shard gives background work the further turns that it asks for, after its pauses too.
+        for _ in 0..if self.is_disk_fast { 4 } else { 0 } {
+            let soon = self.now.ticks + Wait::millis(25);
+            match self.journal.wake_at().filter(|at| *at <= soon) {
+                _ if self.journal.rewrites_on() => {}
+                Some(at) => self.advance(at.since(self.now.ticks.min(at))),
+                None => break,
+            }
+            self.journal.end_turn(self.now, &self.model, &mut ops);
+        }
         for op in ops {
             self.note_if_of_sorter(&op);
             self.disk.submit(self.now.ticks, op);
@@ -336,6 +349,15 @@ impl Harness {
             // The length of a segment, or of the front of a recycled one, is a power of two.
             DiskOp::Prepare { file, length, .. } if !length.0.is_power_of_two() => {
                 self.sorted_files.insert(file);
+                file
+            }
+            DiskOp::Write { file, ref data, .. } if data.starts_with(b"TWO") => {
+                let is_packed = data[3] == b'2';
+                self.disk.tally.hit(if is_packed {
+                    "packed file"
+                } else {
+                    "plain file"
+                });
                 file
             }
             DiskOp::Write { file, .. }
@@ -437,6 +459,9 @@ impl Harness {
             is_enabled: self.sorts,
             delay: Wait::millis(20),
         };
+        if self.sorted_files.len() >= self.plain_files {
+            self.journal.pack_rows();
+        }
         self.journal.sort(sorting, self.now);
         if self.sorts {
             self.journal.survey();

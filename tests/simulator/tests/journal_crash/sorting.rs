@@ -27,7 +27,7 @@ fn run(seed: u64, crashes: bool) -> History {
             harness.limit_free_space(segments.map(|it| it * history.settings.segment_bytes.0));
         }
         harness.step();
-        // A sorted segment has cached groups only for a few steps, in which a read must hit it.
+        // A sorted file is cached only for a few steps, in which a read must hit it.
         harness.read();
         if !std::mem::take(&mut harness.has_sorter_acted) || !crashes {
             continue;
@@ -76,7 +76,14 @@ fn a_power_cut_at_any_operation_of_the_sorter_loses_nothing() {
         tally.merge(&run(seed, true).tally);
     }
     println!("{tally}{count} seeds");
-    for kind in ["crash while sorting", "cut", "repaired", "rewritten"] {
+    for kind in [
+        "crash while sorting",
+        "cut",
+        "repaired",
+        "rewritten",
+        "packed file",
+        "plain file",
+    ] {
         assert!(tally.count(kind) > 0, "{kind} never happened");
     }
 }
@@ -89,11 +96,6 @@ fn check_planted(bug: &'static str, expected: &str, crashes: bool) {
 #[test]
 fn an_original_that_is_released_early_is_caught() {
     check_planted("original released early", "it reads", true);
-}
-
-#[test]
-fn a_stale_cached_position_is_caught() {
-    check_planted("stale cached position", "payload of", false);
 }
 
 #[test]
