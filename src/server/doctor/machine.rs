@@ -112,6 +112,10 @@ fn open_files(limit: Limit) -> Finding {
     }
 }
 
+/// Each shard wakes up and flushes for its part of a request, so fewer share more of that work.
+const LIGHT_LOAD: &str =
+    "; for a light load, a new directory with --cores 1 needs a quarter less CPU than with 2";
+
 fn cores_of(processors: &Processors, threads: usize) -> Finding {
     let finding = |found: String| Finding::ok(AREA, "cores", found);
     let allowed = processors.allowed.len();
@@ -128,8 +132,9 @@ fn cores_of(processors: &Processors, threads: usize) -> Finding {
         ))
         .advice(quota_fixes(quota)),
         quota => finding(format!(
-            "{threads} of {allowed}{}",
-            quota.map_or_else(String::new, |quota| format!(", quota {quota}"))
+            "{threads} of {allowed}{}{}",
+            quota.map_or_else(String::new, |quota| format!(", quota {quota}")),
+            if threads > 1 { LIGHT_LOAD } else { "" }
         )),
     }
 }

@@ -86,6 +86,8 @@ fn more_threads_than_processors_or_than_the_quota_is_advised_against() {
         "docker update --cpus 1",
     );
     check(&cores_of(&has(Some(2.0)), 2), State::Ok, "");
+    let names_light_loads = |threads| cores_of(&has(None), threads).found.contains("--cores 1");
+    assert_eq!([1, 2].map(names_light_loads), [false, true]);
 }
 
 #[test]
