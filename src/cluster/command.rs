@@ -246,7 +246,8 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         flushed: Option<(SetId, u32)>,
     },
-    /// Gives a topic's replicas other shards where their nodes have returned without theirs.
+    /// Gives a topic's replicas other shards where their nodes have returned without theirs, and
+    /// restores its partitions without a set whose lost shard has returned.
     ReplaceMissingShards {
         id: Uuid,
     },

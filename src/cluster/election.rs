@@ -244,6 +244,7 @@ impl ReplicaSet {
             }
         }
         self.drop_reports(|_, _| true);
+        self.comparison.replaced_journals.clear();
         self.leader = Some(leader);
         self.epoch = epoch;
     }

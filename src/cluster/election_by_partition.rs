@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
-use super::election::LogEnd;
+use super::election::{FlushMark, LogEnd};
 use super::metadata::Metadata;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
@@ -44,6 +44,10 @@ pub struct Comparison {
     /// left the ISR. Empty below `MetadataVersion::FaultModel`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub without_crash: BTreeSet<NodeId>,
+    /// The journals that had all committed records when their nodes started without them: see
+    /// `returned_disks`. Empty while the set has a leader. Older releases ignore this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaced_journals: Vec<FlushMark>,
 }
 
 /// What a replica reports besides its `LogEnd`, from `MetadataVersion::LastCopy` on.

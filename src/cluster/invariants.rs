@@ -94,6 +94,10 @@ impl ReplicaSet {
                 "log reports outlive an election",
             ),
             (
+                self.leader.is_none() || self.comparison.replaced_journals.is_empty(),
+                "a replaced journal counts as complete after an election",
+            ),
+            (
                 self.nodes.starts_with(self.target()) && is_subset(&self.former(), &self.nodes),
                 "the replicas of a move are not its target and its former ones",
             ),

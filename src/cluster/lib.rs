@@ -69,6 +69,7 @@ mod reassignment;
 mod record_stream;
 mod replay;
 mod replicate;
+mod returned_disks;
 mod snapshot;
 mod streams;
 #[cfg(test)]

@@ -60,7 +60,7 @@ impl Metadata {
 
 impl Topic {
     /// Returns true if the topic has partitions without a replica set on this shard.
-    fn has_unreplicated_on(&self, shard: ShardId) -> bool {
+    pub(super) fn has_unreplicated_on(&self, shard: ShardId) -> bool {
         let mut unreplicated = self.runs.iter().filter(|run| run.sets.is_empty());
         unreplicated.any(|run| run.shards.contains(&shard))
     }

@@ -137,12 +137,9 @@ impl Metadata {
             return Err(Refusal::NodeLives { node });
         }
         let is_restart = member.is_some_and(|member| member.process != facts.process);
-        let incarnation = |facts: &Registration, shard: ShardId| {
-            facts.journals.get(usize::from(shard.0)).copied()
-        };
         let is_new = |shard: ShardId| {
-            let before = member.and_then(|member| incarnation(member, shard));
-            found.damaged.contains(&shard) || before != incarnation(facts, shard)
+            let before = member.and_then(|member| member.journal(shard));
+            found.damaged.contains(&shard) || before != facts.journal(shard)
         };
         let can_compare =
             self.supports(MetadataVersion::Repair) && facts.supports(MetadataVersion::Repair);
@@ -154,8 +151,9 @@ impl Metadata {
                 // A set without partitions has nothing to lose.
                 let has_data = self.set_load(set.id) > 0 && set.nodes.contains(&node);
                 if has_data && is_new(set.shard_on(node)) {
-                    set.remove_from_isr_and_elr(node);
+                    self.drop_replica(set, node, facts);
                 }
+                set.restore_returned_replica(node, facts, &found.damaged);
                 if is_restart {
                     set.note_restart(node, has_data);
                 }
@@ -171,6 +169,7 @@ impl Metadata {
             node: Some((node, Registration::clone(facts))),
             sets,
             lost: self.lost_shards(node, facts),
+            flushed: self.returned_marks(node, facts),
             ..Membership::default()
         })))
     }
@@ -414,6 +413,8 @@ pub(super) struct Members {
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.
     pub lost: BTreeSet<ShardId>,
+    /// The journals that had these partitions, unless an older release has recorded the loss.
+    pub lost_journals: BTreeMap<ShardId, u64>,
     /// The last reported flushed position of each journal.
     pub flushed: BTreeMap<(NodeId, ShardId), FlushMark>,
 }

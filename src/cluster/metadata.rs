@@ -154,6 +154,7 @@ impl Metadata {
     }
 
     pub(super) fn apply_membership(&mut self, membership: &Membership) {
+        self.note_lost_journals(membership);
         if let Some((node, facts)) = &membership.node {
             self.members.may_downgrade |= !facts.supports(MetadataVersion::Elastic);
             let facts = Arc::new(facts.clone());

@@ -159,15 +159,20 @@ impl Metadata {
     }
 
     /// Returns commands for topics with a replica on a shard that its node no longer has, because a
-    /// smaller machine has replaced it.
+    /// smaller machine has replaced it, and for those with `returned_partitions`.
     pub fn shard_replacements(&self) -> Vec<Command> {
         let sets = self.sets_with_partitions();
         let sets = sets.filter(|set| set.replicas().any(|it| self.has_lost_shard(set, it)));
-        let sets: BTreeSet<SetId> = sets.map(|set| set.id).collect();
-        if sets.is_empty() || !self.may_mix_shards() {
+        let mut sets: BTreeSet<SetId> = sets.map(|set| set.id).collect();
+        if !self.may_mix_shards() {
+            sets.clear();
+        }
+        if sets.is_empty() && self.members.lost_journals.is_empty() {
             return Vec::new();
         }
-        let must_move = |topic: &&Arc<Topic>| topic.uses_set(|set| sets.contains(&set));
+        let must_move = |topic: &&Arc<Topic>| {
+            topic.uses_set(|set| sets.contains(&set)) || !self.returned_partitions(topic).is_empty()
+        };
         let topics = self.topics().filter(must_move).take(topics_moved_max());
         (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
     }
@@ -182,15 +187,21 @@ impl Metadata {
         (!sets.is_empty()).then_some(Command::DeleteSets { sets })
     }
 
-    /// Moves a topic's partitions to sets in which no replica is on a missing shard.
+    /// Moves a topic's partitions to sets in which no replica is on a missing shard. Those whose
+    /// shard is no longer missing get their leader back first.
     pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+        let topic = self.require_topic(id)?;
+        let returned = self.returned_partitions(topic);
+        if !returned.is_empty() {
+            return self.move_to_leaders(topic, returned.into_iter(), |_, _| {});
+        }
         self.require_version(MetadataVersion::MixedShards)?;
         let replaced = |before: &ReplicaSet| {
             let mut after = before.clone();
             self.replace_shards(&mut after, |replica| self.has_lost_shard(before, replica));
             (after != *before).then_some(after)
         };
-        let mut topic = Topic::clone(self.require_topic(id)?);
+        let mut topic = Topic::clone(topic);
         let sets = self.move_partitions(&mut topic, replaced);
         moved(topic, sets)
     }

@@ -163,6 +163,9 @@ impl Metadata {
         }
         if self.is_lost(location) {
             set.remove_from_isr_and_elr(founder);
+            if self.has_journal_returned(location.shard) {
+                set.add_restarted_to_elr(founder);
+            }
         }
         Some(set)
     }
@@ -242,6 +245,7 @@ impl Metadata {
                 && are_same(&set.candidates.suspect, &wanted.candidates.suspect)
                 && set.comparison.are_survivors == wanted.comparison.are_survivors
                 && set.comparison.without_crash == wanted.comparison.without_crash
+                && set.comparison.replaced_journals == wanted.comparison.replaced_journals
         };
         if let Some(set) = sets.iter_mut().find(|set| is_match(set)) {
             set.unclean_epoch = set.unclean_epoch.max(wanted.unclean_epoch);

@@ -365,6 +365,7 @@ impl Metadata {
             // The founder had no replicas, so no partition is without a replica set.
             self.founder = self.nodes.keys().next().copied();
             members.lost.clear();
+            members.lost_journals.clear();
         }
     }
 

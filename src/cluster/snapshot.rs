@@ -65,6 +65,9 @@ struct HeadRecord {
     /// `Members::may_downgrade`, unless the registrations imply it. Older releases ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_downgrade: bool,
+    /// `Members::lost_journals`. Older releases ignore it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_journals: Vec<(ShardId, u64)>,
     /// The next replica set id, stored so that the ids of deleted sets are not reused.
     #[serde(default, skip_serializing_if = "is_zero")]
     next_set: u32,
@@ -122,6 +125,7 @@ impl Writer {
             members: metadata.members.as_memberships(),
             roster: metadata.roster().clone(),
             may_downgrade: metadata.members.may_downgrade && !metadata.has_older_node(),
+            lost_journals: Vec::from_iter(metadata.members.lost_journals.clone()),
             next_set: metadata.next_set,
             has_removed_replicas: metadata.has_removed_replicas,
             shard_switches: metadata.shard_switches,
@@ -264,6 +268,7 @@ impl<'a> Part<'a> {
                 }
                 metadata.apply_roster(&head.roster);
                 metadata.members.may_downgrade |= head.may_downgrade;
+                metadata.members.lost_journals = head.lost_journals.into_iter().collect();
                 metadata.elections = (head.elections_ms.into_iter())
                     .map(|(epoch, began)| (LeaderEpoch(epoch), WallMs(began)))
                     .collect();

@@ -74,6 +74,9 @@ class OperatedCluster(Cluster):
         described = self.attempt("topic", "describe", TOPIC, "--output", "json")
         return json.loads(described.stdout)[0]["partitions"] if described.returncode == 0 else []
 
+    def count_leaders(self):
+        return sum(it["leader"] >= 0 for it in self.partitions())
+
     def await_partitions(self, what, condition):
         self.until(what, lambda: any(map(condition, self.partitions())))
 
@@ -211,8 +214,8 @@ def start_without_the_disk(cluster):
     cluster.shards[3] = 2
     cluster.start(3)
     cluster.await_serving(3)
-    cluster.elect()
 
+    cluster.until("all partitions have leaders", lambda: cluster.count_leaders() == 6)
     assert sorted(cluster.values()) == list("012345")
 
 

@@ -269,6 +269,32 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
 }
 
 #[test]
+fn unreplicated_partitions_return_when_the_disk_that_their_node_started_without_does() {
+    let mut nodes = Nodes::start("unmounted");
+    nodes.await_healthy();
+    let create = "topic create orders --partitions 3 --replication-factor 1";
+    nodes.try_run(create, "").expect("all nodes run");
+    nodes.produce(0, 1_000);
+    nodes.stop(0);
+    let disk = nodes.scratch.path("disk");
+    std::fs::rename(nodes.data(0), &disk).expect("it is there");
+    nodes.start_node(0);
+    wait_for("the node without its disk", || {
+        let status = nodes.try_run("cluster elect --topic orders", "");
+        let status = status.unwrap_or_else(|message| message);
+        status.contains("no known node").then_some(())
+    });
+
+    nodes.stop(0);
+    std::fs::remove_dir_all(nodes.data(0)).expect("it is there");
+    std::fs::rename(&disk, nodes.data(0)).expect("it is there");
+    nodes.start_node(0);
+
+    wait_for("a leader", || nodes.run("cluster status", ""));
+    nodes.check(1_000);
+}
+
+#[test]
 fn a_node_can_be_emptied_once_its_topic_has_a_lower_replication_factor() {
     let mut nodes = Nodes::start("fewer");
     wait_for("the cluster", || {

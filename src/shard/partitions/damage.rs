@@ -216,8 +216,8 @@ pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
         thalweg_base::error!(
             partitions,
             "no replica of these partitions is known to have all of their records, so they have no \
-             leader: 'thalweg cluster elect' and 'thalweg cluster set-aside list' show which \
-             records are left"
+             leader: if a disk was not mounted, restart the node with it; otherwise 'thalweg \
+             cluster elect' and 'thalweg cluster set-aside list' show which records are left"
         );
     }
 }

@@ -25,9 +25,9 @@ impl Status {
     }
 
     pub(super) fn election_remedy(&self) -> Option<String> {
-        let remedy = "A partition gets a leader when a node with all of its records returns. If \
-                      none will, 'thalweg cluster elect' shows what an unclean election would \
-                      lose.";
+        let remedy = "A partition gets a leader when a node with all of its records returns, or \
+                      restarts with a disk that was not mounted. If none will, 'thalweg cluster \
+                      elect' shows what an unclean election would lose.";
         let applies = self.nodes.len() > 1 && !self.has_no_controller;
         (applies && self.named.has_leaderless()).then(|| remedy.to_owned())
     }

@@ -12,6 +12,7 @@ use thalweg_base::random::Random;
 
 const BORN_OFFLINE: &str = "a new topic on a running node has no leader";
 const SHOWN_AS_LED: &str = "a lost partition is shown with a leader";
+const STAYS_OFFLINE: &str = "a partition stays offline although its disk has returned";
 
 pub const DISK_RETURNS: &str =
     "operator: the real disk returns with a last copy on a missing shard";
@@ -44,7 +45,8 @@ impl Run {
         Some(shards < before)
     }
 
-    /// Starts a node once before its disk is mounted, and then on that disk. No record may be lost.
+    /// Starts a node once before its disk is mounted, and then on that disk. Its partitions must
+    /// return by themselves, with all records.
     pub fn start_on_empty_directory(&mut self, random: &mut Random) -> Option<()> {
         let node = self.sim.brokers_with_victim(random)?[0];
         let ids = self.create_unreplicated("unmounted", node)?;
@@ -68,8 +70,10 @@ impl Run {
             .add(DISK_RETURNS, u64::from(last_shard >= cores));
         restart(&mut self.sim, node);
         self.until_registered(node)?;
-        self.advance(Span::seconds(1));
-        self.elect_unclean(|_| true)?;
+        self.until(STAYS_OFFLINE, |run| {
+            let mut only_here = run.sim.only_on(node).into_iter();
+            only_here.all(|id| run.sim.leader(id).is_some())
+        })?;
         self.heal()?;
         ids.iter().try_for_each(|id| self.read_back(*id))
     }
