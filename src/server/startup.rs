@@ -120,6 +120,9 @@ fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure>
     let mut peers = list.bind(cores)?;
     let is_new = !data_dir::has_manifest(&settings.directories[0]);
     settings.node = Some(peers.join(settings.node, is_new)?);
+    if !is_new && peers.needs_admission(&settings.directories) {
+        peers.join(settings.node, true)?;
+    }
     // The shards derive these defaults again only when the number of nodes changes.
     replicate(&mut settings.broker, peers.count());
     Ok(Some(peers))

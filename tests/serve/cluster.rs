@@ -269,6 +269,28 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
 }
 
 #[test]
+fn a_node_that_first_had_a_wrong_list_of_peers_joins() {
+    let mut nodes = Nodes::down("wrong-list");
+    let [first, second, _] = nodes.ports[1].map(|port| format!("127.0.0.1:{port}"));
+    nodes.start_with(0, &["--peer-address", &first]);
+    wait_for("the first node", || nodes.run("cluster status", ""));
+    nodes.start_node(1);
+    wait_for("the journal of the second node", || {
+        let mut files = std::fs::read_dir(nodes.data(1).join("shard-0")).ok()?;
+        files.next().map(drop)
+    });
+    nodes.stop(1);
+
+    nodes.start_with(1, &["--join", &first, "--peer-address", &second]);
+
+    let address = format!("127.0.0.1:{}", nodes.ports[0][1]);
+    wait_for("the second node", || {
+        let status = nodes.run("cluster status", "")?;
+        status.contains(&address).then_some(())
+    });
+}
+
+#[test]
 fn unreplicated_partitions_return_when_the_disk_that_their_node_started_without_does() {
     let mut nodes = Nodes::start("unmounted");
     nodes.await_healthy();

@@ -87,6 +87,11 @@ impl JoinClient {
         }
     }
 
+    /// Returns whether the last response named `local` as a member, or `None` before a response.
+    pub fn is_member(&self, local: &Peer) -> Option<bool> {
+        (!self.members.is_empty()).then(|| self.members.contains(local))
+    }
+
     /// Returns the members that the last response named, with `local` in place of its own entry.
     pub fn peers_with(&self, local: &Peer) -> Vec<Peer> {
         let others = self.members.iter().filter(|peer| peer.node != local.node);

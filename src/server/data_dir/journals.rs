@@ -48,6 +48,12 @@ pub fn open_metadata(dir: &DataDir) -> Result<MetadataLog, Failure> {
     MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(dir, first, &it))
 }
 
+/// Returns true if the node has ever received the state of a quorum.
+pub(crate) fn was_in_cluster(dir: &DataDir) -> Result<bool, Failure> {
+    let (journal, _) = open_journal(dir, &dir.manifest.shards[0], &mut Nothing)?;
+    Ok(journal.range(StreamId::QUORUM).is_some())
+}
+
 pub(crate) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
     let path = dir.path.join(&shard.directory);
     Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use thalweg_admin::BrokerConfig;
@@ -15,7 +15,7 @@ use thalweg_shard::{JoinClient, JoinProgress, Manifest, Peer};
 use uuid::Uuid;
 
 use super::{PeerList, Peers, VOTERS, bootstrap};
-use crate::data_dir::{self, DataDir};
+use crate::data_dir::{self, DataDir, journals};
 use crate::sockets;
 
 pub(super) const JOIN: &str = "peer.join";
@@ -152,7 +152,25 @@ impl Peers {
             }
         }
         list.peers = client.peers_with(&list.local);
+        self.is_member = client.is_member(&list.local);
         Ok(list.local.node)
+    }
+
+    /// Returns true if `join` took a data directory for a member's, although its node has never
+    /// been in a cluster. A first start with a wrong `--peers` leaves such a directory.
+    pub(crate) fn needs_admission(&self, directories: &[PathBuf]) -> bool {
+        // Reading the journal takes as long as a start, so members must rarely get that far.
+        let has_joined = || data_dir::peer_address(&directories[0]).is_some();
+        if self.list.seeds.is_empty() || self.is_member.unwrap_or_else(has_joined) {
+            return false;
+        }
+        // The start reports a directory that cannot be read, or that belongs to another node.
+        let Ok(Some(dir)) = data_dir::read_unlocked(directories) else {
+            return false;
+        };
+        dir.manifest.created_with_peers
+            && dir.manifest.node == self.list.local.node
+            && journals::was_in_cluster(&dir).is_ok_and(|was| !was)
     }
 
     /// Stores the address of a node that has joined, so that later starts need no flag.

@@ -54,6 +54,8 @@ pub struct PeerList {
 pub struct Peers {
     list: PeerList,
     pub listeners: Listeners,
+    /// Whether the node of `--join` knows this one, if it has answered.
+    is_member: Option<bool>,
 }
 
 /// The state of the data directory at startup.
@@ -274,6 +276,7 @@ impl PeerList {
         Ok(Peers {
             list: self.clone(),
             listeners,
+            is_member: None,
         })
     }
 }
