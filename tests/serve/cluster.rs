@@ -324,6 +324,8 @@ fn a_node_can_be_emptied_once_its_topic_has_a_lower_replication_factor() {
     });
     nodes.await_healthy();
     nodes.produce(0, 1_000);
+    let consume = "consume orders --group readers --from-beginning --until-end";
+    nodes.try_run(consume, "").expect("all nodes run");
 
     let refused = nodes.try_run("cluster remove-node 3 --keep", "");
     let fewer = nodes.try_run("topic replicate orders --replicas 2", "");
@@ -334,12 +336,17 @@ fn a_node_can_be_emptied_once_its_topic_has_a_lower_replication_factor() {
 
     let refused = refused.expect_err("no node can take a replica");
     assert!(refused.contains("its replicas of orders 0-5"), "{refused}");
+    assert!(!refused.contains("__consumer_offsets"), "{refused}");
     let fewer = fewer.expect("it is possible");
     assert!(fewer.starts_with("Topic orders keeps 2 of its"), "{fewer}");
     assert_eq!(emptied.as_deref(), Ok("Node 3 has no replicas.\n"));
     nodes.kill(2);
     nodes.produce(1_000, 2_000);
     nodes.check(2_000);
+    let resumed = nodes
+        .try_run(consume, "")
+        .expect("the group has its offsets");
+    assert_eq!(resumed.lines().count(), 1_000);
 }
 
 #[test]

@@ -15,7 +15,8 @@ use super::arguments::Broker;
 use super::{Failure, balance};
 use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
-use thalweg_client::admin::assignments::{Assignment, Wait};
+use thalweg_client::admin::Admin;
+use thalweg_client::admin::assignments::{Assignment, Reassignment, Wait};
 use thalweg_client::{Client, Connector, NodeNumbers, RetryPolicy};
 use thalweg_cluster::balance::BalanceRequest;
 use thalweg_wire::ErrorCode;
@@ -57,6 +58,7 @@ enum Cordon {
 
 struct Removal<'a> {
     options: &'a RemoveNode,
+    connector: &'a Connector,
     /// The bootstrap servers and all nodes seen since, so that any of them may fail.
     servers: String,
     cordon: Cordon,
@@ -75,6 +77,7 @@ pub fn run(options: &RemoveNode, connector: &Connector) -> Result<u8, Failure> {
     let mut client = Some(options.broker.connect(connector)?);
     let mut removal = Removal {
         options,
+        connector,
         servers: options.broker.bootstrap_server.clone(),
         cordon: Cordon::Absent,
         obstacle: None,
@@ -138,6 +141,9 @@ impl Removal<'_> {
             balance::call(client, BalanceRequest::Cordon(node))?;
             self.cordon = Cordon::Requested;
         }
+        if !is_open {
+            self.reduce_internal_topics(id, &layout)?;
+        }
         if has_replicas {
             self.report(left, &layout, client.node_numbers());
         }
@@ -149,6 +155,24 @@ impl Removal<'_> {
             (false, true) if !is_open => Ok(Progress::Done),
             _ => Ok(Progress::Moving),
         }
+    }
+
+    /// Takes the node out of the internal topics' partitions that no other node can take.
+    fn reduce_internal_topics(&self, id: i32, layout: &Layout) -> Result<(), Failure> {
+        let reduce = |partition| obstacles::reduction(id, partition, layout);
+        let reductions = Vec::from_iter(layout.partitions.iter().filter_map(reduce));
+        if reductions.is_empty() {
+            return Ok(());
+        }
+        Admin::new(self.connector, &self.servers).reassign(&reductions)?;
+        for of_topic in reductions.chunk_by(|one, next| one.topic == next.topic) {
+            let Reassignment {
+                topic, replicas, ..
+            } = &of_topic[0];
+            let factor = replicas.len();
+            eprintln!("Lowering the replication factor of {topic} to {factor}.");
+        }
+        Ok(())
     }
 
     /// Fails if the node may have a last copy that is not a replica. The node that gets the

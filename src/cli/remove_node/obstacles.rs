@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::Failure;
-use thalweg_client::admin::assignments::Assignment;
+use thalweg_client::admin::assignments::{Assignment, Reassignment};
 use thalweg_client::admin::status::Partitions;
+use thalweg_cluster::INTERNAL_TOPICS;
 use thalweg_wire::set_aside::Listing;
 
 /// The state of the cluster. All ids are broker ids.
@@ -50,7 +51,9 @@ pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstac
         let target = it.target();
         let is_successor =
             |id: &i32| !target.contains(id) && (has_started || layout.up.contains(id));
-        if target.contains(&node) && !layout.open.iter().any(is_successor) {
+        let can_move =
+            layout.open.iter().any(is_successor) || reduction(node, it, layout).is_some();
+        if target.contains(&node) && !can_move {
             stuck.add(&it.topic, it.partition);
         }
     }
@@ -59,6 +62,18 @@ pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstac
         (true, false) => Err(Obstacle::NoSuccessor(stuck)),
         (true, true) => Ok(()),
     }
+}
+
+/// Returns the reassignment that takes `node` out of a partition of an internal topic, if the
+/// remaining cluster is too small for its replicas. The cluster has chosen their number itself, and
+/// raises it again when a node joins.
+pub fn reduction(node: i32, partition: &Assignment, layout: &Layout) -> Option<Reassignment> {
+    let mut replicas = partition.target();
+    let is_needed = INTERNAL_TOPICS.contains(&partition.topic.as_str())
+        && replicas.contains(&node)
+        && layout.open.iter().all(|id| replicas.contains(id));
+    replicas.retain(|id| *id != node);
+    (is_needed && !replicas.is_empty()).then(|| partition.reassigned_to(replicas))
 }
 
 /// Checks a running node's answer to `list_set_aside`. A removed node cannot start again to
@@ -128,6 +143,27 @@ mod tests {
         let full = obstacle(&[1, 2, 3], &[&[1, 2], &[1, 2, 3]], false);
 
         assert_eq!([dead, full], ["no leader: t 1-2", "no successor: t 1"]);
+    }
+
+    #[test]
+    fn only_an_internal_topic_in_a_cluster_that_becomes_too_small_loses_a_replica() {
+        let layout = Layout {
+            open: (1..=3).collect(),
+            ..Layout::default()
+        };
+        let reduced = |topic: &str, replicas: &[i32]| {
+            let partition = Assignment {
+                topic: topic.to_owned(),
+                replicas: replicas.to_vec(),
+                ..Assignment::default()
+            };
+            reduction(1, &partition, &layout).map(|it| it.replicas)
+        };
+
+        assert_eq!(reduced("__consumer_offsets", &[3, 1, 2]), Some(vec![3, 2]));
+        assert_eq!(reduced("orders", &[3, 1, 2]), None);
+        // Broker 3 is down, but may return.
+        assert_eq!(reduced("__consumer_offsets", &[1, 2]), None);
     }
 
     #[test]
