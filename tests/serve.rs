@@ -6,6 +6,7 @@ mod cluster_status;
 mod compaction;
 mod configuration;
 mod container;
+mod declared_topics;
 mod disk_use;
 mod disks;
 mod drivers;

@@ -8,6 +8,7 @@ use thalweg_base::Quoted;
 use thalweg_log::config_table::{Expected, RECORD_BYTES_MAX};
 
 use super::broker_key::BrokerKey;
+use super::declared_topics::{self, CREATE_TOPICS};
 use super::listener_key::ListenerKey;
 use super::security_keys::SecurityValues;
 
@@ -133,6 +134,9 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
         AUTHORIZER if !value.is_empty() && !AUTHORIZERS.contains(&value) => {
             "Java classes cannot be loaded; the built-in authorizer is \
              org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+        }
+        CREATE_TOPICS if declared_topics::parse(value).is_err() => {
+            "it must be a list of valid topics, NAME:PARTITIONS:REPLICAS each"
         }
         "remote.log.storage.system.enable" if number == 1 => "there is no tiered storage: 'false'",
         "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {

@@ -208,13 +208,14 @@ impl BrokerKey {
 
 /// The keys that Kafka does not have, among those in tables that also hold Kafka's. A new field in
 /// `BrokerKey` would break the programs that construct or destructure that released struct.
-const THALWEG_KEYS: [&str; 24] = [
+const THALWEG_KEYS: [&str; 25] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
     "compression.validation.enable",
     "cores",
     "cpu.pinning.enable",
+    "create.topics",
     "driver",
     "idle.poll.us",
     "index.cache.bytes",

@@ -57,6 +57,10 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     ),
     optional("cpu.pinning.enable", Boolean)
         .doc("Pin each thread to one CPU. Not set: only if the broker uses every CPU that it may."),
+    key("create.topics", List, "").doc(
+        "Topics that the start creates unless they exist: NAME:PARTITIONS:REPLICAS each, then \
+         optionally :CLEANUP_POLICY and any :KEY=VALUE.",
+    ),
     key("default.replication.factor", Int, "1")
         .bounds(Between(1, 32_767))
         .doc(

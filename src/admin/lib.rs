@@ -37,6 +37,7 @@ pub mod resource;
 
 pub mod alteration;
 pub mod creation;
+pub mod declared_topics;
 pub mod growth;
 pub mod placement;
 pub mod replicas;

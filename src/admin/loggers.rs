@@ -93,6 +93,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.api.shares.dead_letters",
     "thalweg.shard.api.topics",
     "thalweg.shard.api.topics.balancer",
+    "thalweg.shard.api.topics.declared",
     "thalweg.shard.api.topics.memory",
     "thalweg.shard.boot",
     "thalweg.shard.changes",

@@ -132,7 +132,7 @@ impl Shard {
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, random, secrets),
             cluster: ClusterState::new(&config, boot.shard, boot.pool.clone()),
-            requests: Requests::new(&config.defaults, &clients),
+            requests: Requests::new(&config, &clients),
             clients,
             replicas: ReplicaManager::new(journal, partitions),
             metadata: MetadataCopy::new(metadata, &config),

@@ -254,6 +254,13 @@ impl Shard {
             return;
         }
         self.clients.listeners.held_since = None;
+        if self.lifecycle.stopping.is_none() && !self.propose_declared_topics() {
+            self.open_listeners();
+        }
+    }
+
+    /// Binds the dynamically configured listeners, after which all shards accept connections.
+    pub(super) fn open_listeners(&mut self) {
         if self.lifecycle.stopping.is_none() {
             let broker = self.metadata.broker_config(&self.config);
             let step = (self.listener_updates).restore(broker, &mut self.clients.listeners);

@@ -44,6 +44,9 @@ impl Shard {
         self.access.meter.expire(self.turn.now.ticks);
         if self.id == ShardId::ZERO {
             self.propose_initial_users();
+            if self.lifecycle.has_started {
+                self.propose_declared_topics();
+            }
         }
 
         self.replicas.log_evicted_producers(self.turn.now.ticks);

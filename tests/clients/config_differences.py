@@ -46,6 +46,7 @@ OURS_ONLY = {
         "console.read.only": OWN,
         "cores": OWN,
         "cpu.pinning.enable": OWN,
+        "create.topics": OWN,
         "driver": OWN,
         "follower.replication.throttled.rate": UNTOLD,
         "group.streams.acceptable.recovery.lag": INTERNAL,

@@ -13,6 +13,8 @@ use super::{KeyPositions, canonical_name, guards, image_security, set};
 
 const PREFIX: &str = "KAFKA_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
+const TOPICS: &str = "KAFKA_CREATE_TOPICS";
+const TOPICS_SEPARATOR: &str = "KAFKA_CREATE_TOPICS_SEPARATOR";
 const FLUSH_INTERVAL: &str = "log.flush.interval.messages";
 /// The image's default listener and advertised listener. Clients reach the published port at the
 /// latter.
@@ -47,8 +49,9 @@ pub fn read(
     let mut found = Environment::default();
     let mut ignored = Vec::new();
     // Sort by name, so that warnings and errors have a deterministic order.
-    let non_empty = variables.filter(|(_, value)| !value.trim().is_empty());
-    let variables: BTreeMap<_, _> = non_empty.collect();
+    let mut variables: BTreeMap<_, _> = variables.collect();
+    apply_topics_separator(&mut variables);
+    variables.retain(|_, value| !value.trim().is_empty());
     for (name, value) in variables.clone() {
         if image_security::reads(&name, &value) {
             continue;
@@ -92,6 +95,17 @@ pub fn read(
         found.notes.push(message);
     }
     Ok(found)
+}
+
+/// Replaces the separators of `KAFKA_CREATE_TOPICS` with line breaks. In `wurstmeister/kafka`, each
+/// character of `KAFKA_CREATE_TOPICS_SEPARATOR` is one, and a line break is written as `$'\n'`.
+fn apply_topics_separator(variables: &mut BTreeMap<String, String>) {
+    if let Some(separators) = variables.remove(TOPICS_SEPARATOR)
+        && let Some(topics) = variables.get_mut(TOPICS)
+    {
+        let separators = separators.replace("\\n", "\n");
+        *topics = topics.replace(|letter: char| separators.contains(letter), "\n");
+    }
 }
 
 /// Returns the topic default that a broker key sets, if it keeps more than the built-in one.
@@ -236,6 +250,25 @@ mod tests {
         let (explicit, found) = flush("10000000");
         assert_eq!(explicit.number(FLUSH_INTERVAL), Some(10_000_000));
         assert_eq!(found.notes, [""; 0]);
+    }
+
+    #[test]
+    fn declared_topics_may_have_another_separator_and_units() {
+        for (separator, topics) in [
+            ("", "one:1:1,two:2:1:retention.ms=1s"),
+            (";", "one:1:1;two:2:1:retention.ms=1s"),
+            (" ", "one:1:1 two:2:1:retention.ms=1s"),
+            ("$'\n'", "one:1:1\ntwo:2:1:retention.ms=1s\n"),
+            (r"$'\n'", "one:1:1\ntwo:2:1:retention.ms=1s\n"),
+        ] {
+            let variables = [(TOPICS, topics), (TOPICS_SEPARATOR, separator)];
+
+            let (config, found) = check(&variables).expect(separator);
+
+            let expected = "one:1:1,two:2:1:retention.ms=1000";
+            assert_eq!(config.given("create.topics"), Some(expected));
+            assert_eq!(found.notes, [""; 0]);
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use thalweg_access::jaas::has_placeholder;
+use thalweg_admin::declared_topics::{self, CREATE_TOPICS};
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
 use thalweg_client::properties::{self, position_in, text};
@@ -184,7 +185,10 @@ fn hide_broken_secrets(entries: &[Entry]) -> Vec<Entry> {
 pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<String>, String> {
     match BrokerKey::look_up(key) {
         Named::Key(found) => {
-            let value = without_unit(found.name, value.trim());
+            let value = match found.name {
+                CREATE_TOPICS => topics_without_units(value),
+                name => without_unit(name, value.trim()),
+            };
             let value = value.map_err(|why| format!("{}: {why}", found.name))?;
             let set = config.set(found, &value);
             set.map_err(|error| error.to_string())?;
@@ -208,6 +212,12 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
         }
         Named::Unknown => Err(format!("unknown key {}", with_nearest(key))),
     }
+}
+
+/// Validates `create.topics`, and returns it on one line, with plain numbers in its topic configs.
+fn topics_without_units(value: &str) -> Result<String, String> {
+    let topics = declared_topics::parse_with(value, without_unit)?;
+    Ok(Vec::from_iter(topics.iter().map(ToString::to_string)).join(","))
 }
 
 /// Refuses a placeholder in a `sasl.jaas.config` from a flag or a variable. No config provider

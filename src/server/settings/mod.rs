@@ -10,6 +10,7 @@ pub mod listeners;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use thalweg_admin::declared_topics::{CREATE_TOPICS, declared_topics};
 use thalweg_admin::replicas::replicate;
 use thalweg_admin::{BrokerConfig, ListenAt};
 use thalweg_base::address::HostPort;
@@ -108,6 +109,7 @@ impl Settings {
         let note = separate::assign_role(peers.as_mut(), &broker, node);
         notes.extend(positions.annotate(&[topology::ROLES], note)?);
         apply_cluster_defaults(&mut broker, peers.as_ref(), &mut notes)?;
+        positions.annotate(&[CREATE_TOPICS], check_replicas(&broker, peers.as_ref()))?;
         let listed = peers.as_ref().filter(|list| list.has_id());
         let metrics = broker.given("metrics");
         let metrics = metrics.map(|text| HostPort::parse(text, "--metrics"));
@@ -239,6 +241,20 @@ fn apply_cluster_defaults(
     }
     replicate(broker, peers.map_or(1, PeerList::count));
     Ok(())
+}
+
+/// Refuses a declared topic that a standalone node can never create. A cluster may have more nodes
+/// than its list, or get them later, so there such a topic waits.
+fn check_replicas(broker: &BrokerConfig, peers: Option<&PeerList>) -> Result<(), Failure> {
+    let mut topics = declared_topics(broker).into_iter();
+    match topics.find(|topic| peers.is_none() && topic.replicas > 1) {
+        Some(topic) => Err(Failure::config(format!(
+            "{CREATE_TOPICS}: topic {} has {} replicas, but this node is alone; write 1, or -1 for \
+             a default that follows the number of nodes",
+            topic.name, topic.replicas
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Reads the configuration file, if any, then the environment with `--config-from-env`.

@@ -65,6 +65,8 @@ pub enum Proposer {
     FindCoordinator(Box<FindCoordinatorCall>),
     /// Any other request that needs internal topics.
     InternalTopics(Box<WaitingRequest>),
+    /// The creation of the topics of `create.topics` that have these names.
+    DeclaredTopics(Vec<String>),
     /// The allocation of a block of producer ids by shard 0.
     ProducerIdBlock,
     /// The node's registration, at start.
@@ -291,6 +293,7 @@ impl Shard {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))
             }
             Proposer::InternalTopics(waiting) => self.on_internal_topics_decided(waiting),
+            Proposer::DeclaredTopics(names) => self.on_declared_topics_decided(&names, &outcomes),
             Proposer::CreatePartitions(call) => self.respond(call.context, &call.finish(&outcomes)),
             Proposer::AlterConfigs(call) => self.send_frame(call.context, call.finish(&outcomes)),
             Proposer::ElectLeaders(call) => self.continue_election(call, &outcomes),

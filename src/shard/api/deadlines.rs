@@ -57,6 +57,7 @@ impl Proposer {
             Self::Security(call) => Some(&call.context),
             // The node's own commands name the state that they are based on, or are safe late.
             Self::ProducerIdBlock
+            | Self::DeclaredTopics(_)
             | Self::Registration
             | Self::Election
             | Self::ListenerUpdate

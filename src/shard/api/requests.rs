@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::clients::Clients;
-use crate::config::Defaults;
+use crate::config::ShardConfig;
 use crate::connection::slots::Slot;
 use crate::message::LoginReply;
 use crate::metrics::requests::RequestMetrics;
@@ -32,6 +32,7 @@ use super::metadata::held::HeldMetadata;
 use super::produce::call::{ProduceCall, SpareCalls};
 use super::produce::conversions::WaitingConversions;
 use super::produce::slice::Slice;
+use super::topics::declared::DeclaredTopics;
 use super::topics::internal_topics::WaitingRequests;
 
 #[derive(Debug)]
@@ -61,6 +62,8 @@ pub struct Requests {
     /// Metadata requests that wait until the leaders are certain.
     pub held_metadata: Vec<HeldMetadata>,
     pub waiting_for_topics: WaitingRequests,
+    /// The topics of `create.topics`. Only shard 0 creates them.
+    pub declared_topics: DeclaredTopics,
     /// Connections that are closed so that their clients send a Metadata request.
     pub disconnects: Disconnects,
     /// The throttle of each share group for warnings about dropped dead letters.
@@ -77,8 +80,9 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Creates empty state, with the limits of `defaults`.
-    pub fn new(defaults: &Defaults, clients: &Clients) -> Self {
+    /// Creates empty state, with the limits of `config`.
+    pub fn new(config: &ShardConfig, clients: &Clients) -> Self {
+        let defaults = &config.defaults;
         let mut sessions = Sessions::new(defaults.fetch_sessions);
         sessions.partitions_max = defaults.memory.session_partitions;
         Self {
@@ -97,6 +101,7 @@ impl Requests {
             refusals: Vec::new(),
             held_metadata: Vec::new(),
             waiting_for_topics: WaitingRequests::new(),
+            declared_topics: DeclaredTopics::of(&config.broker),
             disconnects: Disconnects::default(),
             dead_letter_warnings: BTreeMap::new(),
             producer_ids: ProducerIds::default(),

@@ -4,6 +4,7 @@ pub mod balance;
 mod balancer;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod declared;
 pub mod delete_topics;
 pub mod elect_leaders;
 pub mod internal_topics;
