@@ -1,7 +1,11 @@
 //! Parses Avro schemas. Defaults, aliases and the spelling of names do not affect decoding with the
 //! writer's schema, so they are not checked.
+//!
+//! As the specification demands, an invalid logical type is ignored, and its values are shown as
+//! those of the underlying type. A guess could show a wrong number.
 
 use std::collections::{BTreeSet, HashMap};
+use std::f64::consts::LOG10_2;
 use std::ops::Range;
 
 use jiff::SignedDuration;
@@ -99,8 +103,8 @@ impl<'a> Parser<'a> {
             Value::String(name) => match (name.as_str(), schema.is_object()) {
                 ("null", _) => Type::Null,
                 ("boolean", _) => Type::Boolean,
-                ("int", _) => time(schema).unwrap_or(Type::Int),
-                ("long", _) => time(schema).unwrap_or(Type::Long),
+                ("int", _) => time(schema, "int").unwrap_or(Type::Int),
+                ("long", _) => time(schema, "long").unwrap_or(Type::Long),
                 ("float", _) => Type::Float,
                 ("double", _) => Type::Double,
                 ("string", _) => Type::String,
@@ -191,9 +195,12 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Returns the type of an integer whose logical type is a date or a time.
-fn time(schema: &Value) -> Option<Type> {
+/// Returns the date or time that a logical type makes of `base`, which is `int` or `long`.
+fn time(schema: &Value, base: &str) -> Option<Type> {
     let logical = schema["logicalType"].as_str()?;
+    if matches!(logical, "date" | "time-millis") != (base == "int") {
+        return None;
+    }
     if logical == "date" {
         let days = |days: i64| SignedDuration::from_secs(days.saturating_mul(86_400));
         return Some(Type::Time(TimeKind::Date, days));
@@ -214,14 +221,31 @@ fn time(schema: &Value) -> Option<Type> {
     Some(Type::Time(kind, unit))
 }
 
+/// Returns the type of `bytes`, or of a `fixed` with `size`.
 fn bytes(schema: &Value, size: Option<u64>) -> Type {
-    let scale = schema["scale"].as_i64().unwrap_or(0);
-    let logical = match schema["logicalType"].as_str() {
-        Some("decimal") => Some(Logical::Decimal { scale }),
-        Some("big-decimal") => Some(Logical::BigDecimal),
-        Some("duration") if size == Some(12) => Some(Logical::Duration),
-        Some("uuid") => Some(Logical::Uuid),
+    let logical = match (schema["logicalType"].as_str(), size) {
+        (Some("decimal"), _) => decimal(schema, size),
+        (Some("big-decimal"), None) => Some(Logical::BigDecimal),
+        (Some("duration"), Some(12)) => Some(Logical::Duration),
+        (Some("uuid"), Some(16)) => Some(Logical::Uuid),
         _ => None,
     };
     Type::Bytes { size, logical }
+}
+
+/// Returns a decimal if its attributes are valid. Avro requires a precision, but the value does not
+/// depend on it, so it may be absent.
+fn decimal(schema: &Value, size: Option<u64>) -> Option<Logical> {
+    // The digits of which every combination fits into a two's complement of that size.
+    let digits_max = size.map_or(i32::MAX, |size| {
+        ((8.0 * size as f64 - 1.0) * LOG10_2) as i32
+    });
+    let attribute = |name: &str, default: i32| match schema.get(name) {
+        Some(value) => i32::try_from(value.as_i64()?).ok(),
+        None => Some(default),
+    };
+    let (precision, scale) = (attribute("precision", digits_max)?, attribute("scale", 0)?);
+    let is_valid = (1..=digits_max).contains(&precision) && (0..=precision).contains(&scale);
+    let scale = scale.into();
+    is_valid.then_some(Logical::Decimal { scale })
 }

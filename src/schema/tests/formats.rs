@@ -167,6 +167,70 @@ fn the_logical_types_of_avro_are_shown_as_their_values() {
 }
 
 #[test]
+fn an_avro_decimal_with_an_invalid_attribute_is_shown_as_bytes() {
+    let bytes = r#""BOI=""#;
+    for (attributes, expected) in [
+        (r#""precision":4,"scale":2"#, "12.50"),
+        (r#""precision":4,"scale":4"#, "0.1250"),
+        (r#""precision":4"#, "1250"),
+        (r#""scale":2"#, "12.50"),
+        (r#""precision":4,"scale":"2""#, bytes),
+        (r#""precision":4,"scale":2.0"#, bytes),
+        (r#""precision":4,"scale":null"#, bytes),
+        (r#""precision":4,"scale":[2]"#, bytes),
+        (r#""precision":4,"scale":-2"#, bytes),
+        (r#""precision":4,"scale":5"#, bytes),
+        (r#""scale":4294967298"#, bytes),
+        (r#""precision":"4","scale":2"#, bytes),
+        (r#""precision":4.5,"scale":2"#, bytes),
+        (r#""precision":0"#, bytes),
+    ] {
+        for base in [r#""bytes""#, r#""fixed","name":"F","size":2"#] {
+            let schema = format!(r#"{{"type":{base},"logicalType":"decimal",{attributes}}}"#);
+
+            check(Avro, &schema, b"\x04\xe2", expected);
+        }
+    }
+    let too_precise = r#"{"type":"fixed","name":"F","size":2,"logicalType":"decimal",
+        "precision":5,"scale":2}"#;
+    check(Avro, too_precise, b"\x04\xe2", bytes);
+}
+
+#[test]
+fn a_logical_type_of_avro_on_another_type_than_its_own_is_ignored() {
+    for (base, name) in [
+        ("long", "date"),
+        ("long", "time-millis"),
+        ("int", "time-micros"),
+        ("int", "timestamp-millis"),
+        ("int", "local-timestamp-micros"),
+        ("long", "decimal"),
+    ] {
+        check(Avro, &logical(base, name), b"\x0e", "7");
+    }
+    for (base, name, length) in [
+        ("fixed", "big-decimal", 12),
+        ("fixed", "uuid", 12),
+        ("bytes", "duration", 12),
+        ("bytes", "uuid", 16),
+    ] {
+        let data = vec![0; length];
+        let plain = decode(Avro, r#""bytes""#, &data).unwrap().text;
+
+        check(Avro, &logical(base, name), &data, &plain);
+    }
+    let uuid = r#"{"type":"fixed","name":"F","size":16,"logicalType":"uuid"}"#;
+    let nil = r#""00000000-0000-0000-0000-000000000000""#;
+    check(Avro, uuid, &[0; 16], nil);
+    check(
+        Avro,
+        r#"{"type":"int","logicalType":["date"]}"#,
+        b"\x0e",
+        "7",
+    );
+}
+
+#[test]
 fn a_record_says_its_type() {
     let record = |name| format!(r#"{{"type":"record","name":"shop.{name}","fields":[]}}"#);
     let union = format!("[{},{}]", record("Paid"), record("Refunded"));
