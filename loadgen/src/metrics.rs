@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use ureq::http::StatusCode;
 
+use crate::report::counted;
 use stages::{StageMeans, StageTotals};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -264,9 +265,9 @@ impl ShardsReport {
         if let Some(share) = self.steered_share {
             let _ = writeln!(
                 out,
-                "    steered      {:.1} % of requests to their own shard; {} connections moved",
+                "    steered      {:.1} % of requests to their own shard; {} moved",
                 100.0 * share,
-                self.connections_moved
+                counted(self.connections_moved, "connection")
             );
         }
         if let Some(flushes) = self.flushes_per_acknowledgement {

@@ -1,7 +1,7 @@
 //! Where and in which format a report is written.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -60,7 +60,7 @@ impl Output {
         if self.prints_json() {
             eprint!("{text}")
         } else {
-            print!("{text}")
+            print(text)
         }
     }
 
@@ -71,6 +71,22 @@ impl Output {
         check_writable("--html", self.html.as_deref())?;
         check_writable("--hgrm", self.hgrm.as_deref())?;
         check_writable("--plot", chart.as_deref())
+    }
+}
+
+/// Writes to standard output. If its reader has gone, as `head` does, the text is dropped and the
+/// command goes on, so that it still writes its files and stops its brokers. `print!` would panic.
+pub fn print(text: &str) {
+    // The test harness captures only the output of the macro.
+    if cfg!(test) {
+        print!("{text}");
+        return;
+    }
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            panic!("cannot write to standard output: {error}")
+        }
+        Ok(()) | Err(_) => {}
     }
 }
 

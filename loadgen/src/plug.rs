@@ -12,7 +12,7 @@ use rig::plug::{Plug, Toll};
 use rig::power;
 
 use crate::brokers::sibling_binary;
-use crate::output::check_writable;
+use crate::output::{check_writable, print};
 use crate::report::grouped;
 use crate::runs::origin;
 
@@ -99,7 +99,7 @@ impl PlugArguments {
         let losses = losses?;
         drop(fs::remove_file(self.log()));
         let table = table(&losses);
-        print!("{table}");
+        print(&table);
         if let Some(file) = &self.summary {
             fs::write(file, format!("pull-the-plug\n{}\n{table}", origin()))
                 .map_err(|e| format!("{}: {e}", file.display()))?;

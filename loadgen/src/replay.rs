@@ -13,7 +13,7 @@ use thalweg_client::Connector;
 use thalweg_load::{Length, Observer, Options, Plan, Replay, Workload, run_with};
 
 use crate::metrics::MetricsUrl;
-use crate::report::{grouped, time};
+use crate::report::{counted, time};
 
 /// A read that takes fewer bytes than this from the disk for each that it returns was not cold.
 const COLD_BYTES_PER_BYTE_MIN: f64 = 0.8;
@@ -82,9 +82,9 @@ impl ReplayReport {
     pub fn write(&self, out: &mut String) {
         let _ = write!(
             out,
-            "  replayed       {}: {} records, {:.1} MB in {}",
+            "  replayed       {}: {}, {:.1} MB in {}",
             self.subject(),
-            grouped(self.records as f64),
+            counted(self.records, "record"),
             self.bytes as f64 / 1e6,
             time(self.seconds * 1e6)
         );

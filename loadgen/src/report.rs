@@ -285,7 +285,8 @@ impl Report {
         self.groups.iter().for_each(|it| it.write(&mut out));
         for (code, count) in &self.errors {
             let name = error_name(*code);
-            let _ = writeln!(out, "  refused        {count} batches with {name}");
+            let batches = counted(*count, "batch");
+            let _ = writeln!(out, "  refused        {batches} with {name}");
         }
         if let Some(failure) = &self.failure {
             let _ = writeln!(out, "  BROKE OFF      {failure}");
@@ -308,8 +309,10 @@ impl Report {
         if self.batch_records > 0 {
             let _ = write!(
                 out,
-                ", batches of {} records, {} bytes; topics made in {:.2} s",
-                self.batch_records, self.batch_bytes, self.topics_made_in_seconds
+                ", batches of {}, {} bytes; topics made in {:.2} s",
+                counted(self.batch_records.into(), "record"),
+                self.batch_bytes,
+                self.topics_made_in_seconds
             );
             if let Some(ms) = self.topics_described_in_ms {
                 let _ = write!(out, ", all described in {ms:.1} ms");
@@ -342,12 +345,22 @@ impl Report {
         }
     }
 
+    /// Writes the produced rate as a share of the offered one. The share that decides about an
+    /// overload allows for records in flight and includes the consumers, so it has its own line.
     fn write_rate(&self, out: &mut String) {
-        if let (Some(wanted), Some(kept)) = (self.rate_wanted, self.share_of_rate()) {
-            let share = 100.0 * kept;
-            let wanted = grouped(wanted);
-            let _ = writeln!(out, "  of the rate    {share:.1} % of {wanted} records/s");
-        }
+        let produced = self.produced.as_ref().and_then(|it| it.records_per_second);
+        let (Some(wanted), Some(kept)) = (self.rate_wanted, self.share_of_rate()) else {
+            return;
+        };
+        let (share, kept) = (100.0 * produced.unwrap_or(0.0) / wanted, 100.0 * kept);
+        let wanted = grouped(wanted);
+        let _ = writeln!(out, "  of the rate    {share:.1} % of {wanted} records/s");
+        let why = match kept - share.min(100.0) {
+            ..=-0.1 => "the backlog of the producers or consumers grew",
+            0.1.. => "a short wait at the end counts only as latency",
+            _ => return,
+        };
+        let _ = writeln!(out, "    schedule     {kept:.1} % kept: {why}");
     }
 }
 
@@ -420,16 +433,15 @@ impl SideReport {
         if self.repeated > 0 {
             let _ = writeln!(
                 out,
-                "    sent again   {} batches, as a leader had not answered or led no more",
-                self.repeated
+                "    sent again   {}, as a leader had not answered or led no more",
+                counted(self.repeated, "batch")
             );
         }
         if self.overdue > 0 {
             let _ = writeln!(
                 out,
-                "    overdue      {} records were never acknowledged; their latency counts until \
-                 the end of the run",
-                grouped(self.overdue as f64)
+                "    overdue      {} still waiting when the run ended; that wait counts as latency",
+                counted(self.overdue, "record")
             );
         }
     }
@@ -491,4 +503,14 @@ pub fn grouped(number: f64) -> String {
         out.push(digit);
     }
     out
+}
+
+/// Formats a count with its noun, which is in the plural unless the count is 1.
+pub fn counted(count: u64, noun: &str) -> String {
+    let ending = match count {
+        1 => "",
+        _ if noun.ends_with("ch") => "es",
+        _ => "s",
+    };
+    format!("{} {noun}{ending}", grouped(count as f64))
 }

@@ -21,7 +21,7 @@ use crate::comparison::Comparison;
 use crate::java::{JAVA_PRESET, is_java_preset};
 use crate::limits::Floor;
 use crate::numbers::{parse_rate, parse_seconds};
-use crate::output::{Output, check_writable, create_directory};
+use crate::output::{Output, check_writable, create_directory, print};
 use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::{Preset, REPLAY};
 use crate::report::Report;
@@ -183,7 +183,7 @@ impl ResultsArguments {
     pub fn run(mut self) -> Result<(), String> {
         self.field.default_replicas(&mut self.settings);
         if self.page_only {
-            return self.write_page().map(|page| print!("{page}"));
+            return self.write_page().map(|page| print(&page));
         }
         let begun = Instant::now();
         // Determine the commit before any output makes the tree dirty.
@@ -218,10 +218,11 @@ impl ResultsArguments {
         }
         // Write the page even if the extra benchmarks fail.
         let extras = self.extras(targets);
-        print!("{}", self.write_page()?);
+        print(&self.write_page()?);
         eprintln!("{:.0} s in all", begun.elapsed().as_secs_f64());
         match failures + extras? {
             0 => Ok(()),
+            1 => Err("1 run failed; the page says which".to_owned()),
             count => Err(format!("{count} runs failed; the page says which")),
         }
     }
@@ -401,7 +402,7 @@ impl ResultsArguments {
             for target in targets.iter_mut() {
                 eprintln!("{name}, round {round} of {rounds}: {}", target.name);
                 match target.run(name, settings) {
-                    Ok(report) => print!("{}", report.table()),
+                    Ok(report) => print(&report.table()),
                     Err(error) => failures.push(error),
                 }
             }

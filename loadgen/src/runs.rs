@@ -23,7 +23,7 @@ use crate::limits::{Baseline, MachineLimits, Measured};
 use crate::metrics::MetricsUrl;
 use crate::numbers::parse_percent;
 use crate::observer::{LocalBroker, RunObserver};
-use crate::output::Output;
+use crate::output::{Output, print};
 use crate::presets::{PRESETS, Preset};
 use crate::record_times::RecordTimesFile;
 use crate::replay::Primer;
@@ -381,12 +381,12 @@ pub fn fresh_topic(name: &str) -> String {
 
 pub fn list_presets() {
     for preset in PRESETS {
-        println!(
-            "{:<18} scenario {:<3} {}",
+        print(&format!(
+            "{:<18} scenario {:<3} {}\n",
             preset.name, preset.scenario, preset.about
-        );
+        ));
     }
-    println!("\nPresets with the same scenario number are variants of one benchmark.");
+    print("\nPresets with the same scenario number are variants of one benchmark.\n");
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use thalweg_client::Connector;
 use crate::address::Address;
 use crate::brokers::Thalweg;
 use crate::java::is_java_preset;
+use crate::output::print;
 use crate::presets::PRESETS;
 use crate::report::grouped;
 use crate::runs::run_preset;
@@ -63,20 +64,20 @@ impl SmokeArguments {
                 Ok(report) if report.is_valid() => {
                     let guarantees = report.guarantees.as_ref().map(ToString::to_string);
                     if guarantees != shown {
-                        println!("{}", guarantees.as_deref().unwrap_or_default());
+                        print(&format!("{}\n", guarantees.as_deref().unwrap_or_default()));
                         shown = guarantees;
                     }
                     let rate = report.main_side().and_then(|it| it.records_per_second);
                     let (name, rate) = (preset.name, grouped(rate.unwrap_or_default()));
-                    println!("{name:<18} holds  {rate:>12} records/s");
+                    print(&format!("{name:<18} holds  {rate:>12} records/s\n"));
                 }
                 Ok(report) => {
                     failed += 1;
-                    print!("{}", report.table());
+                    print(&report.table());
                 }
                 Err(error) => {
                     failed += 1;
-                    println!("{:<18} FAILS  {error}", preset.name);
+                    print(&format!("{:<18} FAILS  {error}\n", preset.name));
                 }
             }
         }

@@ -48,6 +48,20 @@ fn silent_broker() -> (TcpListener, String) {
 }
 
 #[test]
+fn a_closed_standard_output_is_no_error() {
+    for arguments in [&["presets"][..], &["completions", "bash"]] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+
+        let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+        let output = command.args(arguments).stdout(writer).output().unwrap();
+
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    }
+}
+
+#[test]
 fn without_maven_it_says_what_to_install() {
     let scratch = Scratch::new("maven");
 

@@ -12,6 +12,7 @@ use clap::Subcommand;
 use super::child::{child_command, choose_port, find_in_path};
 use super::jars::{KAFKA_VERSION, kafka_jars};
 use super::{Broker, Membership, wait_until_ready};
+use crate::output::print;
 use crate::security::{Certificates, ClientProperties};
 
 /// An arbitrary cluster id: 16 bytes in Kafka's base64.
@@ -39,10 +40,10 @@ pub enum KafkaCommand {
 impl KafkaCommand {
     pub fn run(self) -> Result<(), String> {
         match self {
-            Self::Fetch => println!("{}", kafka_jars(KAFKA_VERSION)?.display()),
+            Self::Fetch => print(&format!("{}\n", kafka_jars(KAFKA_VERSION)?.display())),
             Self::Start(kafka) => {
                 let broker = kafka.start()?;
-                println!("ready {} pid {}", broker.address, broker.pid());
+                print(&format!("ready {} pid {}\n", broker.address, broker.pid()));
                 return broker.wait();
             }
         }

@@ -7,7 +7,7 @@ use thalweg_load::Length;
 
 use super::markup::Html;
 use super::{brokers, distinct, runs_of};
-use crate::report::Report;
+use crate::report::{Report, counted};
 use crate::runs::provenance::{date, machine};
 use crate::runs::{Session, Subject};
 use crate::settings::{Batching, Kind, Settings};
@@ -48,8 +48,8 @@ fn describe_broker(broker: &str, reports: &[Report]) -> String {
     lines.extend(distinct(runs().filter_map(producers)));
     let valid = runs().filter(|it| it.is_valid()).count();
     lines.push(format!(
-        "{valid} of {} runs passed verification",
-        runs().count()
+        "{valid} of {} passed verification",
+        counted(runs().count() as u64, "run")
     ));
     lines.join("\n")
 }

@@ -4,7 +4,7 @@ use super::markup::Html;
 use super::{brokers, runs_of};
 use crate::comparison::{Comparison, P99, RECORDS, TOPIC_REPLAY};
 use crate::plot::Curve;
-use crate::report::{Overload, Report, grouped, time};
+use crate::report::{Overload, Report, counted, grouped, time};
 use crate::runs::Subject;
 use crate::search::Finding;
 use crate::sweep::LatencyCurve;
@@ -72,9 +72,12 @@ fn of_rounds(broker: &str, reports: &[Report], comparison: &Comparison) -> Optio
     let p99 = comparison.values(broker, P99).map(|it| time(it.median));
     let Some(offered) = runs_of(broker, reports).find_map(|it| it.rate_wanted) else {
         let rate = grouped(comparison.values(broker, RECORDS)?.median);
+        let has_consumers = runs_of(broker, reports).any(|it| it.consumed.is_some());
+        let counts = has_consumers.then(|| "consumed by all groups".to_owned());
+        let latency = p99.map(|it| format!("with a p99 of {it}"));
         return Some(Card {
             figure: Ok(format!("{rate} records/s")),
-            detail: p99.map_or(String::new(), |it| format!("with a p99 of {it}")),
+            detail: Vec::from_iter(counts.into_iter().chain(latency)).join(", "),
         });
     };
     Some(Card {
@@ -115,6 +118,6 @@ fn of_scale(broker: &str, curves: &[Curve]) -> Option<Card> {
     let (partitions, rate) = *points.iter().max_by_key(|it| it.0)?;
     Some(Card {
         figure: Ok(format!("{} records/s", grouped(rate))),
-        detail: format!("over {} partitions", grouped(partitions.into())),
+        detail: format!("over {}", counted(partitions.into(), "partition")),
     })
 }

@@ -4,8 +4,8 @@ use super::markup::{Cell, Html};
 use super::{brokers, distinct, runs_of};
 use crate::comparison::{
     BROKER_CPU, Comparison, Figure, MAX, MEGABYTES, P50, P99, P99_9, PARTITION_REPLAY,
-    PARTITION_REPLAY_BYTES, PUBLISH_P99, READ_BYTES, RECORDS, RESIDENT, Spread, TOPIC_REPLAY,
-    TOPIC_REPLAY_BYTES, short,
+    PARTITION_REPLAY_BYTES, PRODUCED, PUBLISH_P99, READ_BYTES, RECORDS, RESIDENT, Spread,
+    TOPIC_REPLAY, TOPIC_REPLAY_BYTES, short,
 };
 use crate::report::{Report, grouped, time};
 use crate::runs::Subject;
@@ -14,10 +14,21 @@ use crate::sweep::LatencyCurve;
 
 type Format = fn(f64) -> String;
 
-/// The rows of a comparison. Those for which no broker has a value are left out.
-const ROWS: [(&str, Figure, Format); 14] = [
+/// A row of a comparison. One for which no broker has a value is left out.
+type Row = (&'static str, Figure, Format);
+
+/// The first rows if no run has consumers.
+const PRODUCED_ROWS: &[Row] = &[
     ("Records per second", RECORDS, grouped),
     ("MB per second", MEGABYTES, short),
+];
+/// The first rows otherwise. Each group reads every record, so the two sides may differ widely.
+const CONSUMED_ROWS: &[Row] = &[
+    ("Records consumed per second", RECORDS, grouped),
+    ("MB consumed per second", MEGABYTES, short),
+    ("Records produced per second", PRODUCED, grouped),
+];
+const OTHER_ROWS: &[Row] = &[
     ("Latency p50", P50, time),
     ("Latency p99", P99, time),
     ("Latency p99.9", P99_9, time),
@@ -50,7 +61,12 @@ fn rounds(html: &mut Html, reports: &[Report], comparison: &Comparison) {
     headings.extend(brokers.iter().map(ToString::to_string));
     headings.extend(pairs.iter().map(|it| it.join(" / ")));
     let mut rows = Vec::new();
-    for (label, figure, format) in ROWS {
+    let has_consumers = reports.iter().any(|it| it.consumed.is_some());
+    let first_rows = match has_consumers {
+        true => CONSUMED_ROWS,
+        false => PRODUCED_ROWS,
+    };
+    for &(label, figure, format) in first_rows.iter().chain(OTHER_ROWS) {
         let is_known = |broker: &&str| {
             comparison.values(broker, figure).is_some()
                 || comparison.overload(broker, figure).is_some()
@@ -75,6 +91,10 @@ fn rounds(html: &mut Html, reports: &[Report], comparison: &Comparison) {
         rows.push(row);
     }
     html.table(&headings, &rows);
+    if has_consumers {
+        let note = "The consumed rates, which the charts show too, are sums over all groups.";
+        html.element("p class=\"note\"", note);
+    }
     let rounds = reports.iter().map(|it| it.round).max().unwrap_or(0);
     if rounds > 1 {
         let note = format!(

@@ -116,3 +116,32 @@ fn a_failed_run_has_a_warning_and_neither_a_headline_nor_a_chart() {
         );
     }
 }
+
+#[test]
+fn the_rate_of_two_groups_is_not_shown_as_the_rate_of_the_run() {
+    let produced = report("a", 1.0, 2e3);
+    let mut consumed = produced.clone();
+    consumed.consumed = produced.produced.clone().map(|side| SideReport {
+        records_per_second: Some(2e3),
+        ..side
+    });
+
+    let [[produced, ..], [consumed, ..]] = [produced, consumed].map(|it| pages(&[it]));
+
+    let row = |page: &str, label: &str| {
+        let (_, rest) = page.split_once(label)?;
+        Some(rest.split_once("</tr>")?.0.to_owned())
+    };
+    for (page, label, rate) in [
+        (&produced, "Records per second", "1,000"),
+        (&consumed, "Records produced per second", "1,000"),
+        (&consumed, "Records consumed per second", "2,000"),
+    ] {
+        assert!(
+            row(page, label).is_some_and(|it| it.contains(rate)),
+            "{page}"
+        );
+    }
+    assert_eq!(row(&consumed, "Records per second"), None);
+    assert!(consumed.contains("sums over all groups"), "{consumed}");
+}

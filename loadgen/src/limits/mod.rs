@@ -28,9 +28,10 @@ pub use floor::{Floor, FloorKind};
 pub use machine_limits::{LimitRatios, MachineLimits};
 
 use crate::address::Address;
-use crate::output::{check_writable, create_directory};
+use crate::output::{check_writable, create_directory, print};
 use crate::presets::Preset;
 use crate::process::Machine;
+use crate::report::counted;
 use crate::runs::run_preset;
 use crate::security::CommandConfig;
 
@@ -75,7 +76,7 @@ impl LimitsArguments {
         create_directory(&self.dir)?;
         check_writable("--json", self.json.as_deref())?;
         let limits = Limits::measure(&self.dir, self.seconds_each)?;
-        print!("{}", limits.table());
+        print(&limits.table());
         if let Some(file) = &self.json {
             let text = serde_json::to_string_pretty(&limits).map_err(|e| e.to_string())?;
             std::fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
@@ -113,7 +114,7 @@ impl Limits {
         for name in PRESETS {
             let report =
                 run_preset(Preset::named(name)?, broker, connector, smoke)?.with_limits(limits);
-            print!("{}", report.table());
+            print(&report.table());
             if !report.is_valid() {
                 return Err("the run does not hold".into());
             }
@@ -127,8 +128,10 @@ impl Limits {
         let memory = ByteCount(machine.memory_bytes);
         let _ = writeln!(
             out,
-            "{} cores, {memory}, Linux {}, {}",
-            machine.cores, machine.kernel, machine.cpu
+            "{}, {memory}, Linux {}, {}",
+            counted(machine.cores as u64, "core"),
+            machine.kernel,
+            machine.cpu
         );
         out.push_str("direct writes, each flushed before the next: what one group costs\n");
         write_cells(&mut out, &self.groups);

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::label;
-use crate::report::{grouped, time};
+use crate::report::{counted, time};
 
 /// The cumulative time of every API and stage, in the broker's order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -72,10 +72,10 @@ impl StageMeans {
     /// Writes the total, and a line for each stage that took time.
     pub fn write(&self, out: &mut String) {
         let total: f64 = self.mean_us.iter().map(|(_, mean)| mean).sum();
-        let (api, requests) = (&self.api, grouped(self.requests as f64));
+        let (api, requests) = (&self.api, counted(self.requests, "request"));
         let _ = writeln!(
             out,
-            "    {api:<12} {} in the broker, by the mean of {requests} requests",
+            "    {api:<12} {} in the broker, by the mean of {requests}",
             time(total)
         );
         for (stage, mean) in self.mean_us.iter().filter(|(_, mean)| *mean >= 0.5) {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 use thalweg_load::Outcome;
 
-use super::used;
+use super::{counted, used};
 use crate::metrics::ShardsReport;
 use crate::observer::{Samples, resident_mib};
 
@@ -83,8 +83,8 @@ impl BrokerReport {
         if self.kills > 0 {
             let _ = writeln!(
                 out,
-                "  killed         {} brokers, one at a time",
-                self.kills
+                "  killed         {}, one at a time",
+                counted(self.kills.into(), "broker")
             );
         }
         if let (Some(cores), Some(resident)) = (self.cpu_cores, self.resident_mib) {

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 use thalweg_load::{GroupOutcome, Outcome, Verdict};
 
-use super::grouped;
+use super::{counted, grouped};
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct LedgerReport {
@@ -44,12 +44,12 @@ impl GroupReport {
     pub fn write(&self, out: &mut String) {
         let _ = writeln!(
             out,
-            "    {} {}: {} members, {} rebalances, {} records read, {} of them once more",
+            "    {} {}: {}, {}, {} read, {} of them once more",
             self.name,
             if self.holds { "holds" } else { "FAILS" },
-            self.members,
-            self.rebalances,
-            grouped(self.read as f64),
+            counted(self.members.into(), "member"),
+            counted(self.rebalances, "rebalance"),
+            counted(self.read, "record"),
             grouped(self.reread as f64)
         );
     }
@@ -83,14 +83,14 @@ impl LedgerReport {
         }
         let _ = writeln!(
             out,
-            "  ledger         {}: {} records acknowledged, {} read back",
+            "  ledger         {}: {} acknowledged, {} read back",
             if self.holds { "holds" } else { "FAILS" },
-            grouped(verdict.acknowledged as f64),
+            counted(verdict.acknowledged, "record"),
             grouped(verdict.read as f64)
         );
         if verdict.expired > 0 {
-            let expired = grouped(verdict.expired as f64);
-            let _ = writeln!(out, "    {expired} records deleted meanwhile by retention");
+            let expired = counted(verdict.expired, "record");
+            let _ = writeln!(out, "    {expired} deleted meanwhile by retention");
         }
         if !self.holds {
             let _ = writeln!(

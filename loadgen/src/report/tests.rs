@@ -156,6 +156,48 @@ fn a_run_that_missed_its_rate_has_latencies_only_in_its_json() {
 }
 
 #[test]
+fn the_share_of_the_rate_is_that_of_the_printed_rate_and_the_schedule_has_its_own_line() {
+    for (records, kept, share, schedule) in [
+        (10_000, 1.0, "100.0", None),
+        (10_050, 1.0, "100.5", None),
+        (9_560, 1.0, "95.6", Some("100.0 % kept: a short wait")),
+        (10_000, 0.2, "100.0", Some("20.0 % kept: the backlog")),
+    ] {
+        let mut outcome = outcome(0);
+        (outcome.produced.records, outcome.rate_kept) = (records, Some(kept));
+
+        let table = Report::new("a run", "a broker", &outcome, sampled()).table();
+
+        let line = format!("of the rate    {share} % of 1,000 records/s");
+        assert!(table.contains(&line), "{table}");
+        assert_eq!(table.contains("  schedule "), schedule.is_some(), "{table}");
+        assert!(schedule.is_none_or(|it| table.contains(it)), "{table}");
+    }
+}
+
+#[test]
+fn counts_agree_with_their_nouns_and_an_overdue_record_is_not_called_lost() {
+    for (count, records, batches) in [(1, "1 record", "1 batch"), (2, "2 records", "2 batches")] {
+        let mut outcome = outcome(0);
+        (outcome.produced.overdue, outcome.produced.repeated) = (count, count);
+        (outcome.verdict.acknowledged, outcome.verdict.expired) = (count, count);
+        outcome.batch_records = count as u32;
+
+        let table = Report::new("a run", "a broker", &outcome, sampled()).table();
+
+        for text in [
+            format!("batches of {records}, "),
+            format!("{records} still waiting when the run ended"),
+            format!("sent again   {batches}, "),
+            format!("{records} acknowledged"),
+            format!("{records} deleted"),
+        ] {
+            assert!(table.contains(&text), "{text}: {table}");
+        }
+    }
+}
+
+#[test]
 fn a_long_run_must_keep_nearly_all_of_its_rate() {
     let overloads = [(4.0, 0.97), (30.0, 0.97), (30.0, 0.995)].map(|(seconds, kept)| {
         let report = Report {

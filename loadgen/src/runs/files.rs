@@ -11,7 +11,7 @@ use super::provenance::{commit, date};
 use crate::comparison::Comparison;
 use crate::html;
 use crate::limits::Baseline;
-use crate::output::Output;
+use crate::output::{Output, print};
 use crate::plot::{Curve, draw, draw_search};
 use crate::process::Machine;
 use crate::report::Report;
@@ -124,7 +124,7 @@ fn write_figures(
         };
         let text = text.map_err(|e| e.to_string())?;
         if output.prints_json() {
-            println!("{text}");
+            print(&format!("{text}\n"));
         }
         if let Some(file) = &output.json {
             fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;

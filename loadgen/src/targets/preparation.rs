@@ -10,7 +10,7 @@ use super::warm_up::{WARM_UP_SECONDS_MAX, WarmUp, WarmUpRule, WarmUpStep};
 use crate::kills::KillPlan;
 use crate::observer::JvmSample;
 use crate::perf_tools::PerfTools;
-use crate::report::{Conditions, Report};
+use crate::report::{Conditions, Report, counted};
 use crate::settings::Settings;
 
 /// A shorter run only tries the command, as with `--smoke`. It gets no probes, and by default a
@@ -148,7 +148,8 @@ impl Target {
         let seconds = settings.seconds.unwrap_or(PROBE_SECONDS).min(PROBE_SECONDS);
         let first = settings.plan(self.address, "").producers;
         Some(Saturation::search(first, |producers| {
-            eprintln!("probing {} with {producers} producers", self.name);
+            let clients = counted(producers.into(), "producer");
+            eprintln!("probing {} with {clients}", self.name);
             let probe = Settings {
                 producers: Some(producers),
                 ..shortened(settings, seconds)
