@@ -128,6 +128,12 @@ impl<'a> RunObserver<'a> {
         self.timeline = Some(TimelineRecorder::new(length));
     }
 
+    /// Leaves the disk space out of the report. No tick counts the bytes of a backlog, so their
+    /// space would be charged to the other records.
+    pub fn omit_space(&mut self) {
+        self.space[0] = None;
+    }
+
     /// Replaces loadgen's own samples with those of a client in another process.
     pub fn replace_client(&mut self, [before, after]: [Option<ProcessSample>; 2]) {
         (self.before.client, self.after.client) = (before, after);

@@ -331,6 +331,9 @@ pub fn measure_with(
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     watch.plan(plan.length);
+    if plan.backlog.0 > 0 {
+        watch.omit_space();
+    }
     watch.primer = options.replays.then(|| Primer::of(plan, connector));
     let outcome =
         run_with(plan, options, connector, &mut watch).map_err(|error| error.to_string())?;
