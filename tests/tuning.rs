@@ -94,7 +94,7 @@ const UNIT_KEYS: &str = "
     After Description Documentation RequiresMountsFor Wants
     ExecStart ExecStartPre Group KillSignal LimitMEMLOCK LimitNOFILE NoNewPrivileges OOMScoreAdjust
     PrivateTmp ProtectHome ProtectSystem Restart RestartPreventExitStatus RestartSec StateDirectory
-    SystemCallErrorNumber SystemCallFilter TimeoutStopSec Type User
+    StateDirectoryMode SystemCallErrorNumber SystemCallFilter TimeoutStopSec Type User
     WantedBy";
 
 #[test]

@@ -33,6 +33,7 @@ copy_libraries "$root" "$root/usr/bin/thalweg"
 chroot "$root" /usr/bin/thalweg --version
 owner=$(sed -n 's/^thalweg:[^:]*:\([0-9]*\):.*/\1/p' "$root/etc/passwd")
 check "its directory is not its user's" test "$(stat -c %u "$root/var/lib/thalweg")" = "$owner"
+check "it lacks the manual" cmp {.,"$root/usr/share/doc/thalweg"}/src/docs/install.md
 
 echo '# By the operator.' >>"$settings"
 touch "$root/var/lib/thalweg/records"
