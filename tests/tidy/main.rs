@@ -363,6 +363,7 @@ fn the_repository_root_has_only_allowed_entries() {
         .into_iter()
         .filter(|name| !name.starts_with('.') && !TOP.contains(&name.as_str()))
         .filter(|name| name != "target" && name != "thalweg-data")
+        .filter(|name| name != "thalweg-secure")
         .filter(|name| !name.starts_with("thalweg-demo-"))
         .collect();
     check(
