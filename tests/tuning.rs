@@ -134,7 +134,7 @@ fn path_with_thalweg() -> String {
     format!("{}:/usr/bin:/bin", bin.expect("a folder").display())
 }
 
-/// `tests/run testcontainers` also runs the script with the full settings of Testcontainers.
+/// `tests/run testcontainers` also runs the script under Testcontainers' modules.
 #[test]
 fn the_image_start_script_reads_the_environment_and_prints_kafkas_ready_lines() {
     let scratch = Scratch::new("tuning-image");

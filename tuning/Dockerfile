@@ -5,8 +5,8 @@
 #
 # At full speed, and with data that outlive the container:
 #
-#   docker run --security-opt seccomp=tuning/seccomp.json --ulimit memlock=2147483648 \
-#       --ulimit nofile=65536 -v thalweg-data:/data -p 127.0.0.1:9092:9092 thalweg
+#   docker run --security-opt seccomp=tuning/seccomp.json -v thalweg-data:/data \
+#       -p 127.0.0.1:9092:9092 thalweg
 #
 # For two architectures, the second emulated:
 #
@@ -15,12 +15,13 @@
 # Changes  nothing of the host. Without the seccomp option Docker refuses io_uring, and the broker
 #          runs slower, on threads, and names that option.
 # Why      a volume, because the container's own layer goes with the container, and overlay file
-#          systems add a step to each flush; the limits are those of limits.conf. Debian, because
-#          scripts that start Kafka's image call sh, bash, sed, sleep and hostname.
+#          systems add a step to each flush. No --ulimit, because a container does not start if one
+#          is above the engine's hard limit. Debian, because scripts that start Kafka's image call
+#          sh, bash, sed, sleep and hostname.
 # Undo     docker rm, docker volume rm thalweg-data, docker rmi thalweg
-# Gained   nothing in speed. `tests/run container` builds and runs it where there is an engine;
-#          `tests/run testcontainers` starts what is in it, in a root folder, as the modules of
-#          Testcontainers do. Not built for arm64 yet.
+# Gained   nothing in speed. `tests/run podman` builds the second stage and runs it under Podman.
+#          `tests/run container` builds both stages where an engine can pull their base images. Not
+#          built for arm64 yet.
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
 WORKDIR /source

@@ -10,8 +10,7 @@
 # Why      loopback only, because clients are not authenticated, as each node warns at its start.
 #          Before you publish a port on another address, see src/docs/install.md.
 # Undo     docker compose -f tuning/compose.yaml down; with --volumes it deletes the data too
-# Gained   nothing in speed. `tests/run deployed` replays this file in namespaces. It was not run
-#          under a container engine.
+# Gained   nothing in speed. `tests/run podman` runs this file under Podman; see src/docs/install.md.
 name: thalweg
 
 x-node: &node
@@ -21,15 +20,15 @@ x-node: &node
     secret:
       condition: service_completed_successfully
   restart: unless-stopped
-  # A controlled shutdown takes at most 11 s, and the default allows 10.
+  # A stop serves clients for at most 9 s, and then flushes. The broker exits after 25 s in any case.
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
-  # Docker's default profile blocks io_uring, which also needs locked memory.
-  security_opt: ["no-new-privileges:true", "seccomp=seccomp.json"]
-  ulimits:
-    memlock: 8388608
-    nofile: 65536
+  # Docker's default profile blocks io_uring. Podman 4.3 cannot take a profile from Compose, and
+  # needs THALWEG_SECCOMP=unconfined.
+  security_opt: ["no-new-privileges:true", "seccomp=${THALWEG_SECCOMP:-seccomp.json}"]
+  # There are no `ulimits`, because a container does not start if one is above the engine's hard
+  # limit. The broker raises its soft limits itself, and logs if they are still too low.
   # The health of the whole cluster, so that `up --wait` ends when all replicas are in sync. While
   # one node is down, the other two are unhealthy as well, and go on serving.
   healthcheck:

@@ -9,7 +9,6 @@ import errno
 import itertools
 import os
 import re
-import resource
 import shlex
 import shutil
 import signal
@@ -22,9 +21,8 @@ from harness import spawn, wait_for
 from machines import run
 
 NETWORK = "10.99.0"
-#: The image's user, its group, and the folders that it owns there.
+#: The image's user and its group.
 USER = 1000
-OWNED = ("/data", "/etc/kafka/secrets")
 #: The programs of the image that the files may call, besides `thalweg`.
 PROGRAMS = ("sh", "head", "base64", "sync", "mv")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -103,8 +101,6 @@ class Spec:
     is_read_only: bool = False
     has_io_uring: bool = False
     environment: dict = field(default_factory=dict)
-    #: Resource limits, by the names of `prlimit`.
-    limits: dict = field(default_factory=dict)
 
 
 class Container:
@@ -157,15 +153,9 @@ class Container:
         return "\n".join(shlex.join(map(str, line)) for line in lines)
 
     def as_user(self, command):
-        limits = []
-        for name, wanted in self.spec.limits.items():
-            # Root may lack the capability to raise a hard limit.
-            _, hard = resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))
-            limits.append(f"--{name}={wanted if hard < 0 else min(wanted, hard)}")
         environment = {"PATH": PATH, "HOSTNAME": self.name} | self.spec.environment
         return ["env", "-i", *(f"{name}={value}" for name, value in environment.items()),
-                "prlimit", *limits, "--", "chroot", f"--userspec={USER}:{USER}",
-                self.engine.image, *command]
+                "chroot", f"--userspec={USER}:{USER}", self.engine.image, *command]
 
     def has_started(self):
         """Finds the container's first process, and returns whether it has dropped root."""

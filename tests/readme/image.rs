@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use thalweg::base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
 
 const DOCKERFILE: &str = "tuning/Dockerfile";
 const PROFILE: &str = "tuning/seccomp.json";
@@ -49,8 +48,8 @@ pub fn profile() -> String {
     read(PROFILE)
 }
 
-/// Checks that `docker build` and `docker run` refer to existing files and agree with each other,
-/// the Dockerfile and the broker's required limits.
+/// Checks that `docker build` and `docker run` refer to existing files and agree with each other
+/// and the Dockerfile.
 pub fn check(lines: &[String]) {
     let [build, plain, run] = lines else {
         panic!("README builds an image once, and runs it plainly and fast: {lines:?}");
@@ -103,15 +102,8 @@ fn check_limits(run: &[&str]) {
     assert_eq!(profile, Some(PROFILE));
     let profile: Value = serde_json::from_str(&read(PROFILE)).expect("JSON");
     assert!(profile["syscalls"].is_array(), "no profile of Docker's");
-    for (name, min) in [
-        ("memlock=", LOCKED_MEMORY_BYTES_MIN.0),
-        ("nofile=", OPEN_FILES_MIN),
-    ] {
-        let given = values(run, "--ulimit");
-        let given = given.iter().find_map(|it| it.strip_prefix(name));
-        let given: u64 = given.and_then(|it| it.parse().ok()).expect(name);
-        assert!(given >= min, "{name}{given}, and a broker needs {min}");
-    }
+    // A container does not start if a limit is above the engine's own.
+    assert!(!run.contains(&"--ulimit"), "{run:?}");
 }
 
 /// Checks that the volume and port match the image and the broker's defaults.

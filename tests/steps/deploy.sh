@@ -1,17 +1,12 @@
 # shellcheck shell=bash
-# The compose file, the manifests and the Helm chart, replayed in namespaces without an engine.
+# The manifests and the Helm chart, replayed in namespaces without an engine.
 
-step deployed rotating 120 alone root,python 'the compose file and the manifests form clusters that restart'
+step deployed rotating 120 alone root,python 'the manifests form a cluster that restarts'
 step helm     rotating 150 alone root,python,openssl 'the chart installs, and its clusters scale and keep their records'
 
-# Side by side, because both mostly wait.
 step_deployed() {
-    local compose status=0
     "$CACHE/venv/bin/python" -B -m doctest tests/deploy/plain_yaml.py || return 1
-    replay_deployment compose &
-    compose=$!
-    replay_deployment kubernetes || status=1
-    wait "$compose" && return $status
+    replay_deployment kubernetes
 }
 
 replay_deployment() { # the name of a file in tuning/

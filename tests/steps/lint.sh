@@ -26,6 +26,7 @@ STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     tests/nodes/mixed_calls.py loadgen/cross_check_pipeline.py benches/tail_causes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
+    tests/engine/*.py
     tests/nodes/{console_node,formats,metrics_pipeline}.py
     tests/deploy/{api_server,helm,helm_release,helm_values}.py)
 
@@ -39,7 +40,7 @@ step_python_lint() {
         tests/nodes/{cross_check,own_workload,slow_broker}.py \
         tests/clients/{apicurio,decoding,mixed,random_schemas}.py tests/nodes/upgraded_clients.py \
         tests/nodes/{kept_sorted,memory_cap,memory_replay,memory_state,raw_client,small_volume}.py \
-        "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
+        tests/engine/drivers "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null "${STRICT_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null --allow-untyped-calls \
             --implicit-reexport --follow-imports silent "${TYPED_PYTHON[@]}"
@@ -49,17 +50,19 @@ step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
         tests/run .ci/run tests/runner/fake_run tuning/helm/files/start.sh \
         tuning/packages/debian/preinst tuning/packages/{profile-guided,release} \
-        tests/installed/release.sh benches/beside-reclaiming
+        tests/installed/{package,release}.sh benches/beside-reclaiming \
+        tuning/packages/build tuning/packages/debian/{postinst,postrm,prerm}
 }
 
 step_go_lint() {
     (cd tests/clients/go && go_tool vet ./security ./reader ./mixed ./fixed_rate) || return 1
     # To vet this one file, Go would compile the whole Collector.
-    ! "$(go_tool env GOROOT)/bin/gofmt" -d tests/clients/collector | grep .
+    ! "$(go_tool env GOROOT)/bin/gofmt" -d tests/clients/collector tests/engine/drivers | grep .
 }
 
 step_js_lint() {
-    run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js &&
+    run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js \
+        tests/engine/drivers &&
         run_eslint tests/browser tests/browser src/console/web
 }
 

@@ -1,37 +1,12 @@
 # shellcheck shell=bash
 # Crates, packages and the container image.
 
-step testcontainers rotating   90 shared root,python,java,go,kafkajs "Testcontainers' modules start the image"
 step installed      rotating   90 shared root,python,zstd,rpmbuild,release 'packages install, start, upgrade and purge'
 step crates         rotating   30 shared - 'the crates can be packaged, without broken links'
 step container      long     1200 shared - 'the documented Docker commands build, run and stop the image'
 step released       long     3600 last   root,kcat,rpmbuild 'a release builds, and its arm64 program runs under qemu'
 step from_git       long     1200 last   - 'installed from a git URL, the program runs the demo'
 step profile_guided long     3600 alone  - 'a profile-guided build succeeds, and its broker runs'
-
-# Each module's container, and a client in its language.
-step_testcontainers() {
-    local status=0 parts='topics produce consume' pythons="timeout -k 9 300 $CACHE/venv/bin/python"
-    # shellcheck disable=SC2086 # several words
-    {
-        contained java timeout -k 9 300 java -Xmx256m -XX:TieredStopAtLevel=1 \
-            -cp "$TARGET/tests/java:$TOOL_JARS/*" Client {} $parts || status=1
-        contained go timeout -k 9 300 "$TARGET/tests/go/franz" {} $parts || status=1
-        contained python $pythons tests/clients/kafka_python.py {} $parts || status=1
-        contained python_kraft $pythons tests/clients/aio.py {} $parts || status=1
-        contained node env "NODE_PATH=$CACHE/kafkajs/node_modules" \
-            timeout -k 9 300 node tests/clients/kafkajs/client.js {} $parts || status=1
-    }
-    return $status
-}
-
-contained() { # module, client
-    local module=$1
-    shift
-    echo "as the module for $module"
-    tests/installed/testcontainers.sh "$module" "$SCRATCH/container-$module" \
-        "$TARGET/tests/thalweg" "$@"
-}
 
 step_crates() {
     local crate

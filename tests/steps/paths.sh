@@ -28,8 +28,9 @@ on_change 'src/load loadgen/src' slow_broker plug presets results_page
 on_change 'loadgen/cross* loadgen/src/java tests/clients/go/fixed_rate' cross_check
 on_change 'Cargo.toml Cargo.lock' crates instructions
 on_change 'tuning/packages tuning/thalweg.service tests/installed' installed
-on_change 'tuning/Dockerfile tuning/image tests/installed' testcontainers
-on_change 'tuning/compose.yaml tuning/kubernetes.yaml tests/deploy' deployed
+on_change 'tuning/Dockerfile tuning/image tests/engine' podman testcontainers
+on_change 'tuning/compose.yaml tuning/seccomp.json .*ignore src/docs/install.md' podman
+on_change 'tuning/kubernetes.yaml tests/deploy' deployed
 on_change 'tuning/helm tests/deploy' helm
 
 # The tests themselves.
