@@ -20,6 +20,8 @@ x-node: &node
     secret:
       condition: service_completed_successfully
   restart: unless-stopped
+  # Passed on if it is set, for example to prices:2:3:compact.
+  environment: [KAFKA_CREATE_TOPICS]
   # A stop serves clients for at most 9 s, and then flushes. The broker exits after 25 s in any case.
   stop_grace_period: 30s
   read_only: true
@@ -63,7 +65,7 @@ services:
       --listen INSIDE://0.0.0.0:19092,HOST://0.0.0.0:9092
       --advertise INSIDE://node1:19092,HOST://127.0.0.1:9092
       --override listener.security.protocol.map=INSIDE:PLAINTEXT,HOST:PLAINTEXT
-      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB
+      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB --config-from-env
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data1:/data", "secret:/etc/kafka/secrets:ro"]
 
@@ -76,7 +78,7 @@ services:
       --listen INSIDE://0.0.0.0:19092,HOST://0.0.0.0:9092
       --advertise INSIDE://node2:19092,HOST://127.0.0.1:9093
       --override listener.security.protocol.map=INSIDE:PLAINTEXT,HOST:PLAINTEXT
-      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB
+      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB --config-from-env
     ports: ["127.0.0.1:9093:9092"]
     volumes: ["data2:/data", "secret:/etc/kafka/secrets:ro"]
 
@@ -89,7 +91,7 @@ services:
       --listen INSIDE://0.0.0.0:19092,HOST://0.0.0.0:9092
       --advertise INSIDE://node3:19092,HOST://127.0.0.1:9094
       --override listener.security.protocol.map=INSIDE:PLAINTEXT,HOST:PLAINTEXT
-      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB
+      --data-dir /data --allow-buffered --cores 1 --cache-bytes 256MiB --config-from-env
     ports: ["127.0.0.1:9094:9092"]
     volumes: ["data3:/data", "secret:/etc/kafka/secrets:ro"]
 

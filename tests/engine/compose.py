@@ -7,6 +7,7 @@ from pathlib import Path
 import manual
 from harness import running, wait_for
 from podman import attempt, inspect, logs, podman, run
+from single import describe
 from workload import MIN_ISR, PARTITIONS, REPLICAS, Workload
 
 NODES = [f"thalweg-node{number}-1" for number in (1, 2, 3)]
@@ -24,8 +25,10 @@ class Project:
         up, self.status = manual.commands("Compose")
         start = up.index("up")
         self.program, self.up_arguments = ["docker-compose", *up[2:start]], up[start:]
-        [variable] = manual.quoted("Compose", "THALWEG_SECCOMP=")
-        self.environment = os.environ | dict([variable.split("=")])
+        self.environment = dict(os.environ)
+        for name in "THALWEG_SECCOMP", "KAFKA_CREATE_TOPICS":
+            [assignment] = manual.quoted("Compose", f"{name}=")
+            self.environment[name] = assignment.removeprefix(f"{name}=")
 
     def run(self, *arguments: str) -> str:
         return run(*self.program, *arguments, env=self.environment)
@@ -51,6 +54,8 @@ def check(folder: Path) -> None:
     run(*project.status)
     assert all("driver       io_uring" in logs(node) for node in NODES)
     assert podman("exec", first, "stat", "--format=%a %s", SECRET) == "600 45"
+    wait_for("the declared topic", lambda: describe("prices") == (2, 3, "compact"),
+             retried=(KeyError,))
     # This process cannot resolve the containers' names, like any client on the host.
     published = project.status[-1].split(",")
     workload = Workload(published[0])
@@ -73,6 +78,7 @@ def check(folder: Path) -> None:
     project.run("stop")
     assert [inspect(node)["State"]["ExitCode"] for node in NODES] == [0, 0, 0]
     project.run("down")
+    del project.environment["KAFKA_CREATE_TOPICS"]
     project.up()
     # The published ports are unreachable from a container, so this needs the other listener.
     [network] = manual.quoted("Compose", "thalweg_")

@@ -21,6 +21,7 @@ PARTS = {
     "context": single.check_context,
     "plain": single.check_plain,
     "volume": single.check_volume,
+    "topics": single.check_topics,
     "memory": single.check_memory,
     "compose": compose.check,
     "testcontainers": modules.check,

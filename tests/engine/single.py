@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import manual
+from confluent_kafka.admin import AdminClient, ConfigResource
 from harness import TIMEOUT_S, assert_running, running, wait_for
 from podman import BASE, CGROUPS, attempt, inspect, podman, run
 
@@ -106,6 +107,35 @@ def check_volume(folder: Path) -> None:
     with broker(folder, arguments):
         assert read("orders") == "before the stop\nbefore the kill\nafter the restart\n"
     podman("volume", "rm", "thalweg-data")
+
+
+def describe(topic: str) -> tuple[int, int, str]:
+    """Returns a topic's partitions, replicas and cleanup policy, as librdkafka gets them."""
+    admin = AdminClient({"bootstrap.servers": "127.0.0.1:9092"})
+    # A request for all topics creates none.
+    partitions = admin.list_topics(timeout=TIMEOUT_S).topics[topic].partitions
+    [configs] = admin.describe_configs([ConfigResource("topic", topic)]).values()
+    policy = configs.result(TIMEOUT_S)["cleanup.policy"].value
+    return len(partitions), len(partitions[0].replicas), policy
+
+
+def check_topics(folder: Path) -> None:
+    """Checks that KAFKA_CREATE_TOPICS creates topics, changes none, and refuses a bad entry."""
+    volume = ["-v", "declared:/data"]
+    with broker(folder, [*volume, *documented("-e")]):
+        assert describe("orders") == (6, 1, "delete")
+        assert describe("prices") == (1, 1, "compact")
+
+    # The start script also takes variables as arguments.
+    script = ["/etc/kafka/docker/run", "KAFKA_CREATE_TOPICS=orders:2:1:compact, audit:3:1"]
+    with broker(folder, [*volume, *documented("-p"), *script]):
+        assert describe("orders") == (6, 1, "delete")
+        assert describe("audit") == (3, 1, "delete")
+
+    refused = attempt("podman", "run", "--rm", "-e", "KAFKA_CREATE_TOPICS=orders:six:1", "thalweg")
+    assert refused.returncode and "KAFKA_CREATE_TOPICS" in refused.stderr, refused
+    assert "orders:six:1" in refused.stderr, refused
+    podman("volume", "rm", "declared")
 
 
 @contextlib.contextmanager

@@ -15,7 +15,7 @@ TESTCONTAINERS=$CACHE/testcontainers-1
 step_podman() {
     have micromamba || skip 'needs micromamba to install Compose' || return
     together '' install_engine install_engine_tools || return 1
-    in_engine context plain volume memory compose
+    in_engine context plain volume topics memory compose
 }
 
 step_testcontainers() {
