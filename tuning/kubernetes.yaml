@@ -6,13 +6,13 @@
 #
 # Clients in pods with the label thalweg-client=true use thalweg:9092.
 #
-# Changes  adds a headless Service, a NetworkPolicy, a PodDisruptionBudget, and a StatefulSet with
-#          three volumes of the default storage class.
+# Changes  adds a headless Service, a NetworkPolicy, a PodDisruptionBudget, a ConfigMap, and a
+#          StatefulSet with three volumes of the default storage class.
 # Why      the NetworkPolicy, because clients and metrics are not authenticated. It has no effect
-#          unless the network plugin enforces it; see src/docs/install.md.
+#          unless the network plugin enforces it; see src/docs/kubernetes.md.
 # Undo     kubectl delete -f tuning/kubernetes.yaml, which keeps the secret and the volumes
-# Gained   nothing in speed. `tests/run deployed` replays this file in namespaces. It was not run
-#          under Kubernetes.
+# Gained   nothing in speed. The tests apply this file to an API server with the StatefulSet
+#          controller, and run its pods in namespaces. No pod was run by a kubelet.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,6 +26,8 @@ spec:
   ports:
     - name: clients
       port: 9092
+    - name: peers
+      port: 9192
     - name: metrics
       port: 9644
 ---
@@ -75,7 +77,8 @@ spec:
   # The pod thalweg-N is node N.
   ordinals:
     start: 1
-  # The first start waits for all nodes. Updates still replace one pod at a time.
+  # With OrderedReady, no pod would be created while a lower one is not ready, and a node is not
+  # ready without a majority. The preStop hook makes updates safe; see health.sh below.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -85,8 +88,8 @@ spec:
       labels:
         app.kubernetes.io/name: thalweg
     spec:
-      # A controlled shutdown takes at most 11 s.
-      terminationGracePeriodSeconds: 30
+      # 30 days, for which the preStop hook may wait. The broker exits within 25 s of SIGTERM.
+      terminationGracePeriodSeconds: 2592000
       automountServiceAccountToken: false
       enableServiceLinks: false
       affinity:
@@ -149,13 +152,15 @@ spec:
               containerPort: 9192
             - name: metrics
               containerPort: 9644
-          # /readyz passes while a node still catches up, and stopping the next node then would
-          # take partitions below their minimum ISR. So a new pod is not ready until the whole
-          # cluster is healthy. It serves meanwhile, and a restart would not help: hence the
-          # threshold. As a readiness probe, this check would fail on all pods when one is down.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sh, /etc/thalweg/config/health.sh, wait-to-stop]
+          # /readyz passes while a node still catches up, so this probe waits for its replicas. The
+          # node serves meanwhile, and a restart would not help: hence the threshold.
           startupProbe:
             exec:
-              command: [thalweg, cluster, status, --check]
+              command: [sh, /etc/thalweg/config/health.sh, started]
             periodSeconds: 5
             timeoutSeconds: 60
             failureThreshold: 1000000
@@ -172,6 +177,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A stalled broker must not get the grace period of the pod.
+            terminationGracePeriodSeconds: 30
           # The cache takes 40 % of the memory limit.
           resources:
             requests:
@@ -191,7 +198,13 @@ spec:
             - name: peers
               mountPath: /etc/thalweg/peers
               readOnly: true
+            - name: config
+              mountPath: /etc/thalweg/config
+              readOnly: true
       volumes:
+        - name: config
+          configMap:
+            name: thalweg-config
         - name: peers
           secret:
             secretName: thalweg-peers
@@ -205,3 +218,116 @@ spec:
         resources:
           requests:
             storage: 100Gi
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: thalweg-config
+data:
+  # The same as helm/files/health.sh.
+  health.sh: |
+    #!/bin/sh
+    # The startup probe (`health.sh started`) and preStop hook (`health.sh wait-to-stop`) of a pod.
+    #
+    # The StatefulSet controller deletes the next pod of an update although another pod is down
+    # (kubernetes/kubernetes#96218), and it learns of a failed machine only after most of a minute.
+    # So the hook asks the cluster, and the broker of a deleted pod serves until it is safe to stop.
+    set -u
+
+    # Longer than the election of a controller takes.
+    OUTAGE_SECONDS=30
+    # Longer than one lost DNS response can make the Service look deleted.
+    UNINSTALL_SECONDS=5
+    # Lets the hooks of pods that are deleted together all see the healthy cluster. Otherwise the
+    # later ones would wait for the first, which never returns if the StatefulSet is deleted.
+    STOP_DELAY_SECONDS=2
+
+    # Prints the state of the cluster as one word:
+    #
+    #   healthy        `cluster status --check` passes
+    #   refused        the broker does not accept the login or the TLS settings of this script
+    #   outage         this broker does not answer, or there is no controller
+    #   full           a disk is full, all nodes are up, and the others are in sync or writes fail
+    #   own-replicas   only this node is degraded, for example because it is catching up
+    #   other-nodes    only other nodes are degraded
+    #   unsettled      anything else, such as a node that has failed and is not fenced yet
+    state() {
+        status=$(thalweg cluster status --check --output json 2>/dev/null)
+        case $? in
+            0) echo healthy && return ;;
+            78) echo refused && return ;;
+        esac
+        # Each key of a node occurs once for each node, so its Nth value belongs to the Nth node.
+        printf '%s\n' "$status" | awk -v RS=, -v own="${NODE_ID}000" '
+            match($0, /"[a-z_]+": *(true|false|[0-9]+)/) {
+                split(substr($0, RSTART + 1, RLENGTH - 1), pair, /": */)
+                value[pair[1], ++count[pair[1]]] = pair[2]
+            }
+            END {
+                for (n = 1; n <= count["is_there"]; n++) {
+                    is_full = value["is_disk_full", n] == "true"
+                    is_down = value["is_there", n] != "true" || value["is_empty", n] == "true"
+                    is_down = is_down || (value["has_disk_trouble", n] == "true" && !is_full)
+                    is_behind = value["in_sync", n] != value["replicas", n]
+                    down += is_down
+                    full += is_full
+                    behind += is_behind && !is_full
+                    if (!is_down && !is_full && !is_behind) continue
+                    if (value["id", n] == own) is_degraded = 1
+                    else others++
+                }
+                if (!count["metadata_leader"]) print "outage"
+                else if (full && !down && (!behind || value["below_minimum", 1] > 0)) print "full"
+                else if (is_degraded && !others) print "own-replicas"
+                else if (others && !is_degraded) print "other-nodes"
+                else print "unsettled"
+            }'
+    }
+
+    # A full disk does not hold back an update, which may bring the shorter retention that frees it.
+    started() {
+        case $(state) in
+            healthy | other-nodes | full) return 0 ;;
+        esac
+        # For the pod's events.
+        thalweg cluster status --check >/dev/null
+    }
+
+    is_in_maintenance() { grep -qsx -e all -e "$NODE_ID" /etc/thalweg/config/maintenance; }
+
+    # The first name shows that DNS works.
+    is_service_deleted() {
+        getent hosts kubernetes.default.svc >/dev/null && ! getent hosts "$DOMAIN" >/dev/null
+    }
+
+    # The kubelet discards the output of a hook, so this writes to the broker's log.
+    log() { echo "preStop: $*" >>/proc/1/fd/2; }
+
+    wait_to_stop() {
+        previous=
+        until is_in_maintenance; do
+            current=$(state)
+            case $current in
+                healthy | full | own-replicas) break ;;
+            esac
+            if is_service_deleted; then current=uninstalled; fi
+            if [ "$current" != "$previous" ]; then
+                previous=$current since=$(date +%s)
+                log "the broker keeps running until the cluster is healthy ($current). See" \
+                    "'thalweg cluster status'. To stop it anyway, run sh -c 'kill 1' in this pod."
+            fi
+            # In these two states the other nodes may never return.
+            case $current in
+                outage) [ $(($(date +%s) - since)) -lt $OUTAGE_SECONDS ] || return 0 ;;
+                uninstalled) [ $(($(date +%s) - since)) -lt $UNINSTALL_SECONDS ] || return 0 ;;
+            esac
+            sleep 2
+        done
+        sleep $STOP_DELAY_SECONDS
+    }
+
+    case ${1:-} in
+        started) started ;;
+        wait-to-stop) wait_to_stop ;;
+        *) echo "usage: health.sh started|wait-to-stop" >&2 && exit 2 ;;
+    esac

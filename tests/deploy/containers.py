@@ -24,7 +24,8 @@ NETWORK = "10.99.0"
 #: The image's user and its group.
 USER = 1000
 #: The programs of the image that the files may call, besides `thalweg`.
-PROGRAMS = ("sh", "head", "base64", "sync", "mv")
+PROGRAMS = ("sh", "head", "base64", "sync", "mv",
+            "awk", "date", "getent", "grep", "sleep", "timeout")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 HOSTS_BYTES = 2048
 

@@ -5,6 +5,7 @@ from harness import wait_for
 
 OUTSIDE = {"enabled": True, "allowInsecure": True}
 NODE_PORTS = OUTSIDE | {"type": "NodePort"}
+TOPIC: Object = {"name": "a", "partitions": 6, "replicas": 3}
 #: Values, and a part of the message that refuses them.
 REFUSED: list[tuple[Object, str]] = [
     ({"replicas": 3}, "'replicas' not allowed"),
@@ -32,6 +33,21 @@ REFUSED: list[tuple[Object, str]] = [
     ({"serviceMonitor": {"enabled": True}}, "networkPolicy.metricsFrom"),
     ({"serviceMonitor": {"enabled": True}, "networkPolicy": {"enabled": False}},
      "needs the Prometheus Operator"),
+    ({"fullnameOverride": "a.b"}, "becomes a host name"),
+    ({"podLabels": {"app.kubernetes.io/name": "a"}}, "is managed by the chart"),
+    ({"extraEnv": [{"name": "NODE_ID", "value": "7"}]}, "NODE_ID is managed by the chart"),
+    ({"extraVolumes": [{"name": "data", "emptyDir": {}}]}, "is taken by the chart"),
+    ({"auth": {"superUsers": ["a;User:b"]}}, "/auth/superUsers"),
+    ({"external": NODE_PORTS | {"tlsSecret": "a"}}, "external.tlsSecret needs tls.secret"),
+    ({"maintenance": {"nodes": [4]}}, "maintenance.nodes has node 4"),
+    ({"joinNode": 4}, "joinNode is greater than nodes"),
+    ({"terminationGracePeriodSeconds": 10}, "/terminationGracePeriodSeconds"),
+    ({"topics": [TOPIC | {"name": "a:b"}]}, "/topics/0/name"),
+    ({"topics": [TOPIC | {"config": {"retention.ms": "1,b:1:1"}}]}, "/topics/0/config"),
+    ({"topics": [TOPIC | {"config": {"retention.ms": 2**63 - 1}}]}, "Put it in quotes"),
+    ({"topics": [TOPIC | {"replicas": 4}]}, "more replicas than there are nodes"),
+    ({"topics": [TOPIC, TOPIC]}, "declared twice"),
+    ({"topics": [TOPIC], "config": {"create.topics": "b:1:1"}}, "Set only one of them"),
 ]
 #: The values that no replayed cluster has.
 OTHER: Object = {
@@ -42,7 +58,11 @@ OTHER: Object = {
     "onePodPerMachine": False, "nodeSelector": {"disk": "nvme"}, "priorityClassName": "high",
     "tolerations": [{"key": "brokers", "operator": "Exists"}], "podAnnotations": {"team": "logs"},
     "clusterDomain": "inner.test", "enabled": True, "tls": {"secret": "a"},
+    "fullnameOverride": "{{ .Release.Name }}", "platformAssignsUser": True,
+    "serviceAccount": {"name": "existing"}, "terminationGracePeriodSeconds": 600,
+    "topics": [TOPIC, TOPIC | {"name": "b", "config": {"retention.bytes": 2**40, "x": "y"}}],
     "config": {"log.flush.interval.messages": str(2**63 - 1), "log.retention.bytes": 2**50,
+               "console": False, "auto.create.topics.enable": False,
                "ssl.client.auth": "required", "listener.name.internal.ssl.client.auth": "none"}}
 
 
@@ -63,9 +83,12 @@ def check_values(api: ApiServer) -> None:
     for text in ("registry.test:5000/thalweg:7", 'name: "login"', 'secretName: "mine"', "port: 443",
                  'initialNodes: "3"', 'storageClassName: "fast"', '["10.0.0.0/8"]', "team: logs",
                  '{"disk":"nvme"}', '"high"', '"brokers"', "other-3.other.default.svc.inner.test",
-                 f"messages={2**63 - 1}\n", f"bytes={2**50}\n"):
+                 f"messages={2**63 - 1}\n", f"bytes={2**50}\n", "console=off\n", "enable=false\n",
+                 'serviceAccountName: "existing"', "terminationGracePeriodSeconds: 600",
+                 f"create.topics=a:6:3,b:6:3:retention.bytes={2**40}:x=y\n"):
         assert text in rendered, text
-    for text in "kind: Secret", "NetworkPolicy", "PodDisruptionBudget", "podAntiAffinity":
+    for text in ("kind: Secret", "NetworkPolicy", "PodDisruptionBudget", "podAntiAffinity",
+                 "kind: ServiceAccount", "runAsUser", "runAsGroup", "fsGroup:"):
         assert text not in rendered, text
     apply_rendered(api)
     print("the chart passes the linter, and refuses bad values")
@@ -123,7 +146,7 @@ def check_upgrades(api: ApiServer) -> None:
     # A pending pod can always be evicted, so this one runs without being ready.
     wait_for("one pod", lambda: get("pods", ".items[*].metadata.name") == ["trial-1"], poll_s=0.5)
     api.must('kubectl -n trial patch pod trial-1 --subresource status '
-             '-p {"status":{"phase":"Running"}}')
+             """-p '{"status":{"phase":"Running"}}'""")
     api.must("kubectl create --raw /api/v1/namespaces/trial/pods/trial-1/eviction -f -",
              {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "trial-1"}})
     print("a single node that is not ready can be evicted")

@@ -1,34 +1,42 @@
 # shellcheck shell=bash
-# The manifests and the Helm chart, replayed in namespaces without an engine.
+# The manifests and the Helm chart, on a real API server whose controllers replace the pods.
 
-step deployed rotating 120 alone root,python 'the manifests form a cluster that restarts'
-step helm     rotating 150 alone root,python,openssl 'the chart installs, and its clusters scale and keep their records'
+step deployed    rotating 100 alone root,python,openssl 'the manifests form a cluster whose updates wait for a failed machine'
+step helm        rotating 200 alone root,python,openssl 'the chart installs, also as a dependency, and its clusters scale and keep their records'
+step helm_faults rotating 200 alone root,python,openssl 'the chart survives failed machines and full disks, and recovers as the manual says'
 
-step_deployed() {
-    "$CACHE/venv/bin/python" -B -m doctest tests/deploy/plain_yaml.py || return 1
-    replay_deployment kubernetes
+KUBERNETES=$CACHE/kubernetes-1.34
+CHART_WITHOUT_HOOK=0edef7cb # its releases must upgrade in place
+
+step_deployed() { install_kubernetes && try_on_kubernetes kubernetes; }
+
+step_helm() { install_kubernetes && try_on_kubernetes helm; }
+
+# Side by side, because both mostly wait.
+step_helm_faults() {
+    local recovery status=0
+    install_kubernetes || return
+    git archive "$CHART_WITHOUT_HOOK" tuning/helm | tar -x -C "$SCRATCH" || return 1
+    try_on_kubernetes helm_recovery &
+    recovery=$!
+    try_on_kubernetes helm_updates "$SCRATCH/tuning/helm" || status=1
+    wait "$recovery" && return $status
 }
 
-replay_deployment() { # the name of a file in tuning/
-    mkdir "$SCRATCH/$1" || return 1
-    PYTHONPATH=tests/nodes timeout -k 9 300 "$CACHE/venv/bin/python" -B "tests/deploy/$1.py" \
-        "tuning/$1.yaml" "$TARGET/tests/thalweg" "$SCRATCH/$1" && return
-    log_ends "$SCRATCH/$1"/*.log
-    return 1
-}
-
-step_helm() {
-    local programs=$CACHE/kubernetes-1.34
+install_kubernetes() {
     # The marker is written last, so that an interrupted installation is repeated.
-    if [ ! -e "$programs/installed" ]; then
-        have micromamba || skip 'needs micromamba to install Helm and an API server' || return
-        rm -rf "$programs"
-        twice micromamba create -y -q -p "$programs" -c conda-forge kubernetes-helm=4.2 \
-            kubernetes-server=1.34 kubernetes-client=1.34 etcd || return 1
-        touch "$programs/installed"
-    fi
-    PYTHONPATH=tests/nodes timeout -k 9 600 "$CACHE/venv/bin/python" -B -u tests/deploy/helm.py \
-        "$programs/bin" "$TARGET/tests/thalweg" "$SCRATCH" && return
-    log_ends "$SCRATCH"/*.log
+    [ ! -e "$KUBERNETES/installed" ] || return 0
+    have micromamba || skip 'needs micromamba to install Helm and an API server' || return
+    rm -rf "$KUBERNETES"
+    twice micromamba create -y -q -p "$KUBERNETES" -c conda-forge kubernetes-helm=4.2 \
+        kubernetes-server=1.34 kubernetes-client=1.34 etcd || return 1
+    touch "$KUBERNETES/installed"
+}
+
+try_on_kubernetes() { # the name of a script in tests/deploy, and its further arguments
+    mkdir "$SCRATCH/$1" || return 1
+    PYTHONPATH=tests/nodes timeout -k 9 600 "$CACHE/venv/bin/python" -B -u "tests/deploy/$1.py" \
+        "$KUBERNETES/bin" "$TARGET/tests/thalweg" "$SCRATCH/$1" "${@:2}" && return
+    log_ends "$SCRATCH/$1"/*.log
     return 1
 }

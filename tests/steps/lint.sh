@@ -28,7 +28,7 @@ STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py
     tests/nodes/{console_node,formats,metrics_pipeline}.py
-    tests/deploy/{api_server,helm,helm_release,helm_values}.py)
+    tests/deploy/{api_server,kubelet,kubernetes,stateful_set,volumes}.py tests/deploy/helm*.py)
 
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
@@ -48,7 +48,7 @@ step_python_lint() {
 
 step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/replay tests/steps/rustc-wrapper \
-        tests/run .ci/run tests/runner/fake_run tuning/helm/files/start.sh \
+        tests/run .ci/run tests/runner/fake_run tuning/helm/files/{health,start}.sh \
         tuning/packages/debian/preinst tuning/packages/{profile-guided,release} \
         tests/installed/{package,release}.sh benches/beside-reclaiming \
         tuning/packages/build tuning/packages/debian/{postinst,postrm,prerm}

@@ -32,6 +32,8 @@ on_change 'tuning/Dockerfile tuning/image tests/engine' podman testcontainers
 on_change 'tuning/compose.yaml tuning/seccomp.json .*ignore src/docs/install.md' podman
 on_change 'tuning/kubernetes.yaml tests/deploy' deployed
 on_change 'tuning/helm tests/deploy' helm
+on_change 'tuning/helm tests/deploy src/docs/kubernetes.md src/client/admin/status' helm_faults
+on_change 'tuning/helm/files/health.sh' deployed
 
 # The tests themselves.
 on_change 'benches/instructions*' instructions

@@ -1,11 +1,12 @@
-# The values of Thalweg's chart. Below, NAME is the name of the release.
+# The values of Thalweg's chart. NAME is the name of the release, unless you override it below.
+# src/docs/kubernetes.md has the procedures.
 #
 # Changes  adds a StatefulSet with one volume per node, and its Services, settings and policies.
 # Why      for one node or many; ../kubernetes.yaml is a fixed cluster of three without Helm.
 # Undo     helm uninstall NAME. It keeps the volumes, the Secret NAME-peers and the ConfigMap
 #          NAME-cluster, with which a later `helm install NAME` starts the same cluster again.
-# Gained   nothing in speed. `tests/run helm` installs the chart on an API server, and replays its
-#          pods in namespaces. No pod was run under Kubernetes.
+# Gained   nothing in speed. The tests install the chart on an API server with the StatefulSet
+#          controller, and run its pods in namespaces. No pod was run by a kubelet.
 
 # To start over with other nodes or storage, if the first start has failed. THIS DELETES ALL DATA:
 #   1. helm uninstall NAME
@@ -21,20 +22,14 @@ image:
   # The names of Secrets with the login of the registry.
   pullSecrets: []
 
+# These name the objects RELEASE-nameOverride, or fullnameOverride, which may be a template. In a
+# parent chart, set one of them, so that the names differ from the parent's. NAME cannot change
+# later, because the volumes have it.
+nameOverride: ""
+fullnameOverride: ""
+
 # The number of nodes. The pod NAME-N is node N, counted from 1. Two nodes tolerate no failure.
-#
-# To scale up, raise the number. No running pod restarts. After growing from one or two nodes, run
-# `thalweg topic replicate TOPIC` for each topic of `thalweg topic list`.
-#
-# To scale down, for example from 4 to 3:
-#   1. kubectl exec NAME-1 -- thalweg cluster remove-node 4
-#   2. helm upgrade NAME tuning/helm --reuse-values --set nodes=3 --set 'removedNodes={4}'
-#   3. kubectl delete pvc data-NAME-4
-# Step 1 refuses if a topic, such as __consumer_offsets, has more replicas than nodes will remain.
-# Lower their number with `thalweg topic replicate TOPIC --replicas N`.
-# `kubectl scale` and `helm rollback` bypass the chart's checks, so never resize with them. Do not
-# scale up with --atomic or --rollback-on-failure either: a new pod is not ready while replicas
-# move, and a rollback after Helm's timeout would stop a node that has records.
+# Before you change it, read "Scale" in src/docs/kubernetes.md.
 nodes: 3
 
 # Confirms that `cluster remove-node` has finished for these nodes, because the chart cannot tell a
@@ -47,6 +42,26 @@ removedNodes: []
 # `nodes`. Never raise it, and lower it only with `nodes`. With 0, Helm remembers the number in the
 # ConfigMap NAME-cluster.
 initialNodes: 0
+
+# How long the broker of a deleted pod may keep running while another node is down: 30 days. After
+# that it is stopped, even if the cluster then loses its quorum.
+terminationGracePeriodSeconds: 2592000
+
+# Helm refuses an upgrade that would delete a ready pod while another is not ready. Set this if the
+# upgrade is the repair, and then delete the pod that is not ready, which gives it the new values.
+updateWithUnreadyPods: false
+
+# A pod in maintenance has its volume at /data and starts no broker, so that `kubectl exec` can run
+# `thalweg cluster recover`, `inspect` and `doctor`. A running broker stops only when you delete its
+# pod. After you disable this, the brokers start as soon as the kubelet has updated the pods' files.
+maintenance:
+  enabled: false
+  # Empty means all nodes.
+  nodes: []
+
+# The node through which pods with an empty volume join. With 0, the nodes that formed the cluster
+# find each other, and later ones join node 1. Set this to the survivor when you recover a cluster.
+joinNode: 0
 
 # The threads of each broker. Request as many CPUs.
 cores: 2
@@ -71,6 +86,13 @@ storage:
 # the pods one at a time, and an unknown key stops the first of them.
 config: {}
 
+# Topics that the brokers create when they start. An existing topic is never changed or deleted, and
+# a deleted one returns while it is listed. A change of this list restarts the pods one at a time,
+# and a bad config stops the first of them.
+#   - {name: orders, partitions: 6, replicas: 3}
+#   - {name: state, partitions: 1, replicas: 3, config: {cleanup.policy: compact}}
+topics: []
+
 racks:
   # Spreads the pods over the zones, and sets broker.rack to the label topology.kubernetes.io/zone
   # of each pod's machine. Kubernetes copies that label to the pod from 1.35 on, and in 1.34 with
@@ -87,7 +109,7 @@ peerSecret: ""
 tls:
   # A Secret with tls.crt, tls.key and ca.crt in PEM, as cert-manager writes it. The certificate
   # must name *.NAME.NAMESPACE.svc.cluster.local, the name with which clients bootstrap, and the
-  # external hosts. A renewed certificate needs no restart.
+  # external hosts unless external.tlsSecret is set. A renewed certificate needs no restart.
   secret: ""
 
 auth:
@@ -96,9 +118,12 @@ auth:
   # stores these users once; later ones come from `thalweg user add`. Write each backslash in a
   # password twice.
   secret: ""
-  # The super user, who must be in that file. The startup probe and `kubectl exec NAME-1 -- thalweg`
-  # log in as this user, so update the Secret whenever you change this user's password.
+  # The super user, who must be in that file. The startup probe, the preStop hook and
+  # `kubectl exec NAME-1 -- thalweg` log in as this user, so change this user's password in
+  # the cluster first, and then in the Secret.
   admin: admin
+  # Further users to whom no ACL applies, such as that of a mirror. They need `secret`.
+  superUsers: []
 
 # Access from outside of Kubernetes, through one Service for each broker, NAME-N-external.
 external:
@@ -107,7 +132,7 @@ external:
   type: LoadBalancer
   # The host that each broker advertises, in which {node} stands for the node's id, such as
   # broker-{node}.example.org. Point these names at the load balancers. With NodePort, empty means
-  # the IPv4 address of the pod's machine.
+  # the primary address of the pod's machine.
   host: ""
   # The port of the load balancers.
   port: 9094
@@ -117,13 +142,17 @@ external:
   annotations: {}
   # The networks that the load balancers admit. Empty means all.
   sourceRanges: []
+  # A Secret with tls.crt and tls.key for the external hosts, such as one from a public CA. Empty
+  # means tls.secret.
+  tlsSecret: ""
   # Allows outside access without TLS or without logins.
   allowInsecure: false
 
 # Has no effect unless the network plugin enforces it. The external port is open to all sources.
 networkPolicy:
   enabled: true
-  # Who may reach port 9092, as in the `from` of a NetworkPolicy.
+  # Who may reach port 9092, as in the `from` of a NetworkPolicy. A podSelector alone matches only
+  # pods of this namespace. Add `namespaceSelector: {}` beside it for those of all namespaces.
   clientsFrom:
     - podSelector:
         matchLabels:
@@ -158,4 +187,30 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# Labels of the pods and of all the chart's objects. The volumes' claims do not get them.
+commonLabels: {}
 clusterDomain: cluster.local
+
+# The broker does not use the API of Kubernetes, but policies and meshes may need an account.
+serviceAccount:
+  create: false
+  # Empty means NAME if the account is created, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+  # Mounts the account's token in the pods.
+  automount: false
+
+# The pods meet the Pod Security Standard "restricted", with 1000 as user, group and fsGroup. This
+# leaves out those three ids, as OpenShift's default policy requires.
+platformAssignsUser: false
+# Each key of these two replaces that key in the security context of the pod, or of its container.
+podSecurityContext: {}
+securityContext: {}
+
+# Further entries of the container's `env` and `volumeMounts`, and of the pod's `volumes`, such as a
+# private CA or the password of a schema registry. `KAFKA_*` variables are not read: use `config` and
+# `topics`.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

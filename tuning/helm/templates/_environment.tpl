@@ -15,7 +15,7 @@
 - name: {{ $name }}
   valueFrom:
     configMapKeyRef:
-      name: {{ $.Release.Name }}-cluster
+      name: {{ include "thalweg.name" $ }}-cluster
       key: {{ $key }}
 {{- end }}
 {{- if .Values.racks.fromZones }}

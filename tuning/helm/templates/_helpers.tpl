@@ -1,20 +1,38 @@
+{{/*
+`helm upgrade --reuse-values` replaces the defaults of values.yaml with those of the installed
+chart. So each template must also work without the keys that were added after 0.4.0.
+*/}}
+
+{{/* The name of the StatefulSet and its Service, and the prefix of all other names. */}}
+{{- define "thalweg.name" -}}
+{{- if .Values.fullnameOverride }}
+  {{- tpl .Values.fullnameOverride . }}
+{{- else }}
+  {{- compact (list .Release.Name .Values.nameOverride) | join "-" }}
+{{- end }}
+{{- end }}
+
+{{/* The instance is not the release, because a parent chart may have two clusters. */}}
 {{- define "thalweg.selector" -}}
 app.kubernetes.io/name: thalweg
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "thalweg.name" . | quote }}
 {{- end }}
 
 {{- define "thalweg.labels" -}}
 {{ include "thalweg.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{- define "thalweg.domain" -}}
-{{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{ include "thalweg.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
 {{- define "thalweg.peerSecret" -}}
-{{ .Values.peerSecret | default (printf "%s-peers" .Release.Name) }}
+{{ .Values.peerSecret | default (printf "%s-peers" (include "thalweg.name" .)) }}
 {{- end }}
 
 {{/* The security protocol of all listeners. */}}
@@ -27,19 +45,57 @@ size={{ .Values.storage.size }} className={{ .Values.storage.className }}
 {{- end }}
 
 {{/*
-The data of the ConfigMap NAME-cluster before this install or upgrade, as JSON. It is empty for a
-new cluster, which includes one whose volumes were deleted after an uninstall.
+Not empty if the cluster existed before this install or upgrade. One whose volumes were deleted
+after an uninstall is new, and so is one that an upgrade adds to a parent chart.
 */}}
+{{- define "thalweg.exists" -}}
+{{- $name := include "thalweg.name" . }}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}
+{{- range $claims.items }}
+  {{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}yes{{ end }}
+{{- end }}
+{{- if .Release.IsUpgrade }}
+  {{- /* Without access to Kubernetes, even a list is empty. */}}
+  {{- if or (not $claims) (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}yes{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The data of the ConfigMap NAME-cluster of an existing cluster, as JSON. */}}
 {{- define "thalweg.previous" -}}
-{{- $name := .Release.Name }}
-{{- $exists := .Release.IsUpgrade }}
-{{- if not $exists }}
-  {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
-    {{- $exists = or $exists (regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name) }}
+{{- $name := printf "%s-cluster" (include "thalweg.name" .) }}
+{{- $stored := lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- and (include "thalweg.exists" .) $stored.data | default dict | toJson }}
+{{- end }}
+
+{{/* Not empty if the pod of node `.node` is ready. `.root` is the chart's context. */}}
+{{- define "thalweg.isReady" -}}
+{{- $name := printf "%s-%d" (include "thalweg.name" .root) .node }}
+{{- range lookup "v1" "Pod" .root.Release.Namespace $name | dig "status" "conditions" list }}
+  {{- if and (eq .type "Ready") (eq .status "True") }}yes{{ end }}
+{{- end }}
+{{- end }}
+
+{{- define "thalweg.serviceAccount" -}}
+{{- with .Values.serviceAccount }}
+  {{- .name | default (ternary (include "thalweg.name" $) "" (default false .create)) }}
+{{- end }}
+{{- end }}
+
+{{/* The lines of the file from which start.sh and health.sh learn who is in maintenance. */}}
+{{- define "thalweg.maintenance" -}}
+{{- with .Values.maintenance }}
+  {{- if .enabled }}{{ .nodes | default (list "all") | join "\n" }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* A list of topics as the entries NAME:PARTITIONS:REPLICAS[:KEY=VALUE]... of create.topics. */}}
+{{- define "thalweg.topics" -}}
+{{- range $index, $topic := . }}
+  {{- if $index }},{{ end }}{{ .name }}:{{ int .partitions }}:{{ int .replicas }}
+  {{- range $key, $value := .config }}:{{ $key }}=
+    {{- if kindIs "string" $value }}{{ $value }}{{ else }}{{ toJson $value }}{{ end }}
   {{- end }}
 {{- end }}
-{{- $stored := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-cluster" $name) }}
-{{- and $exists $stored.data | default dict | toJson }}
 {{- end }}
 
 {{- define "thalweg.serverProperties" -}}
@@ -55,13 +111,25 @@ listener.security.protocol.map=INTERNAL:{{ $protocol }}
 ssl.certificate.location=/etc/thalweg/tls/tls.crt
 ssl.key.location=/etc/thalweg/tls/tls.key
 {{- end }}
+{{- if and .Values.external.enabled .Values.external.tlsSecret }}
+listener.name.external.ssl.certificate.location=/etc/thalweg/external-tls/tls.crt
+listener.name.external.ssl.key.location=/etc/thalweg/external-tls/tls.key
+{{- end }}
 {{- if .Values.auth.secret }}
 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256{{ if .Values.tls.secret }},PLAIN{{ end }}
 sasl.initial.users.file=/etc/thalweg/users/users.properties
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{{ .Values.auth.admin }}
+  {{- range .Values.auth.superUsers }};User:{{ trimPrefix "User:" . | replace "\\" "\\\\" }}{{ end }}
+{{- end }}
+{{- with .Values.topics }}
+create.topics={{ include "thalweg.topics" . }}
 {{- end }}
 {{- range $key, $value := .Values.config }}
+{{- /* Helm reads `on` and `off` as booleans, which these two keys do not take. */}}
+{{- if and (kindIs "bool" $value) (has (replace "-" "." $key) (list "console" "zero.copy.send")) }}
+  {{- $value = ternary "on" "off" $value }}
+{{- end }}
 {{- /* Helm reads numbers as floats, and only toJson prints large ones without an exponent. */}}
 {{ $key }}={{ if kindIs "string" $value }}{{ replace "\\" "\\\\" $value }}
   {{- else }}{{ toJson $value }}{{ end }}

@@ -1,9 +1,40 @@
 {{- /* Refuses combinations of values that cannot work. This file renders no object. */}}
 {{- $nodes := int .Values.nodes }}
 
-{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,43}[a-z0-9])?$" .Release.Name) }}
-  {{- fail (cat "The name of the release becomes a host name, so it must begin with a letter, and"
-      "have at most 45 lower-case letters, digits and hyphens.") }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,43}[a-z0-9])?$" (include "thalweg.name" .)) }}
+  {{- fail (cat "The name" (include "thalweg.name" .) "becomes a host name, so it must begin with"
+      "a letter, and have at most 45 lower-case letters, digits and hyphens. Choose another name"
+      "for the release, or set fullnameOverride.") }}
+{{- end }}
+
+{{- range $value := list "commonLabels" "podLabels" }}
+  {{- range $key, $_ := get $.Values $value | default dict }}
+    {{- if regexMatch "^app.kubernetes.io/(name|instance|version|managed-by)$" $key }}
+      {{- fail (cat (print $value ":") $key "is managed by the chart.") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $variables := include "thalweg.environment" . | fromYamlArray }}
+{{- range $extra := .Values.extraEnv }}
+  {{- range $variables }}
+    {{- if eq .name $extra.name }}
+      {{- fail (cat "extraEnv:" .name "is managed by the chart.") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- range .Values.extraVolumes }}
+  {{- if has .name (list "data" "config" "peers" "tls" "external-tls" "users") }}
+    {{- fail (cat "extraVolumes: the name" .name "is taken by the chart.") }}
+  {{- end }}
+{{- end }}
+
+{{- range (default dict .Values.maintenance).nodes }}
+  {{- if gt (int .) $nodes }}
+    {{- fail (cat "maintenance.nodes has node" (int .) "although nodes is" $nodes) }}
+  {{- end }}
+{{- end }}
+{{- if gt (int .Values.joinNode) $nodes }}
+  {{- fail "joinNode is greater than nodes." }}
 {{- end }}
 
 {{- if regexMatch ":[^/]*$" .Values.image.repository }}
@@ -57,6 +88,27 @@
   {{- fail "config: default.replication.factor is greater than nodes, so topics would fail." }}
 {{- end }}
 
+{{- if and .Values.topics (or (hasKey .Values.config "create.topics")
+    (hasKey .Values.config "create-topics")) }}
+  {{- fail "config: create.topics would replace the value topics. Set only one of them." }}
+{{- end }}
+{{- $declared := list }}
+{{- range $topic := .Values.topics }}
+  {{- if has .name $declared }}
+    {{- fail (cat "topics:" .name "is declared twice.") }}
+  {{- end }}
+  {{- $declared = append $declared .name }}
+  {{- if gt (int .replicas) $nodes }}
+    {{- fail (cat "topics:" .name "has more replicas than there are nodes.") }}
+  {{- end }}
+  {{- range $key, $setting := .config }}
+    {{- if and (not (kindIs "string" $setting)) (ge (float64 $setting) 9007199254740992.0) }}
+      {{- fail (cat "topics: Helm would round" $key "of" $topic.name "because it is so large. Put"
+          "it in quotes.") }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- /* The startup probe is a client of the listener INTERNAL. */}}
 {{- $internal := dict }}
 {{- range $key := list "sasl.enabled.mechanisms" "ssl.client.auth" }}
@@ -94,6 +146,9 @@
     {{- if not (or .allowInsecure (and $.Values.tls.secret $.Values.auth.secret)) }}
       {{- fail (cat "external.enabled needs tls.secret and auth.secret. On a trusted network, set"
           "external.allowInsecure instead.") }}
+    {{- end }}
+    {{- if and .tlsSecret (not $.Values.tls.secret) }}
+      {{- fail "external.tlsSecret needs tls.secret, because all listeners have one protocol." }}
     {{- end }}
     {{- if eq .type "LoadBalancer" }}
       {{- if or (not .host) (and (gt $nodes 1) (not (contains "{node}" .host))) }}

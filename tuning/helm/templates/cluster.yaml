@@ -8,7 +8,7 @@ upgrade also reads this object, to find out what it is about to change.
 {{- $initial := coalesce $previous.initialNodes .Values.initialNodes $nodes | min $nodes | int }}
 {{- $peers := list }}
 {{- range until $initial }}
-  {{- $host := printf "%s-%d.%s" $.Release.Name (add1 .) (include "thalweg.domain" $) }}
+  {{- $host := printf "%s-%d.%s" (include "thalweg.name" $) (add1 .) (include "thalweg.domain" $) }}
   {{- $peers = append $peers (printf "%s:9192" $host) }}
 {{- end }}
 {{- $removed := list }}
@@ -20,7 +20,7 @@ upgrade also reads this object, to find out what it is about to change.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-cluster
+  name: {{ include "thalweg.name" . }}-cluster
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
   annotations:

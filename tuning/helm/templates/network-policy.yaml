@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "thalweg.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
 spec:

@@ -1,7 +1,7 @@
 {{- if not .Values.peerSecret }}
 {{- $name := include "thalweg.peerSecret" . }}
 {{- $stored := dig "data" "secret" "" (lookup "v1" "Secret" .Release.Namespace $name) }}
-{{- if and .Release.IsUpgrade (not $stored) }}
+{{- if and .Release.IsUpgrade (include "thalweg.exists" .) (not $stored) }}
   {{- fail (cat "The Secret" $name "was not found, and pods with a new one could not reach the"
       "running nodes. Restore it, or set peerSecret. For a dry run, use --dry-run=server.") }}
 {{- end }}

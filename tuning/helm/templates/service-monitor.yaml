@@ -2,7 +2,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "thalweg.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   {{- $labels := include "thalweg.labels" . | fromYaml }}
   labels: {{- merge $labels .Values.serviceMonitor.labels | toYaml | nindent 4 }}
@@ -17,5 +17,5 @@ spec:
       relabelings:
         - action: replace
           targetLabel: job
-          replacement: thalweg/{{ .Release.Namespace }}/{{ .Release.Name }}
+          replacement: thalweg/{{ .Release.Namespace }}/{{ include "thalweg.name" . }}
 {{- end }}

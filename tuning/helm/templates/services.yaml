@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "thalweg.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" . | nindent 4 }}
 spec:
@@ -12,6 +12,9 @@ spec:
   ports:
     - name: clients
       port: 9092
+    # A service mesh with strict mutual TLS admits only the ports of a Service.
+    - name: peers
+      port: 9192
     - name: metrics
       port: 9644
 {{- if .Values.external.enabled }}
@@ -22,7 +25,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ $node }}-external
+  name: {{ include "thalweg.name" $ }}-{{ $node }}-external
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "thalweg.labels" $ | nindent 4 }}
   {{- with $external.annotations }}
@@ -40,7 +43,7 @@ spec:
   {{- end }}
   selector:
     {{- include "thalweg.selector" $ | nindent 4 }}
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $node }}
+    statefulset.kubernetes.io/pod-name: {{ include "thalweg.name" $ }}-{{ $node }}
   ports:
     - name: external
       port: {{ int $external.port }}
