@@ -14,6 +14,7 @@ from api_server import CHART, ApiServer, Object
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 from harness import wait_for
 from helm_dependency import run_as_dependency
+from helm_health import check_health_script
 from helm_release import RECORDS, SMALL, Release, manual_commands, small
 from helm_values import NODE_PORTS, check_upgrades, check_values
 from kubelet import DOMAIN, MACHINE_ADDRESS
@@ -262,6 +263,7 @@ def replace_listed_node(release: Release) -> None:
 
 def main(programs: str, thalweg: str, folder: str) -> None:
     kubelet = start_kubernetes(programs, thalweg, folder)
+    check_health_script(kubelet.api.folder)
     check_values(kubelet.api)
     check_upgrades(kubelet.api)
     login = prepare(kubelet.api)

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The manifests and the Helm chart, on a real API server whose controllers replace the pods.
 
-step deployed    rotating 100 alone root,python,openssl 'the manifests form a cluster whose updates wait for a failed machine'
-step helm        rotating 200 alone root,python,openssl 'the chart installs, also as a dependency, and its clusters scale and keep their records'
+step deployed    rotating  80 alone root,python,openssl 'the manifests form a cluster whose updates wait for a failed machine'
+step helm        rotating 140 alone root,python,openssl 'the chart installs, also as a dependency, and its clusters scale and keep their records'
 step helm_faults rotating 200 alone root,python,openssl 'the chart survives failed machines and full disks, and recovers as the manual says'
 
 KUBERNETES=$CACHE/kubernetes-1.34

@@ -99,7 +99,8 @@ wait_to_stop() {
 }
 
 case ${1:-} in
+    state) state ;;
     started) started ;;
     wait-to-stop) wait_to_stop ;;
-    *) echo "usage: health.sh started|wait-to-stop" >&2 && exit 2 ;;
+    *) echo "usage: health.sh state|started|wait-to-stop" >&2 && exit 2 ;;
 esac
