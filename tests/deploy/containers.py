@@ -11,7 +11,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import struct
 import subprocess
 from dataclasses import dataclass, field
@@ -21,11 +20,10 @@ from harness import spawn, wait_for
 from machines import run
 
 NETWORK = "10.99.0"
-#: The image's user and its group.
+#: The image's user, and its group.
 USER = 1000
-#: The programs of the image that the files may call, besides `thalweg`.
-PROGRAMS = ("sh", "head", "base64", "sync", "mv",
-            "awk", "date", "getent", "grep", "sleep", "timeout")
+#: The programs of the image that the pods and the tests may call, besides `thalweg`.
+PROGRAMS = ("sh", "awk", "date", "getent", "grep", "sleep", "timeout")
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 HOSTS_BYTES = 2048
 
@@ -188,17 +186,6 @@ class Container:
 
     def signal(self, number):
         os.kill(self.pid, number)
-
-    def stop(self, grace_seconds):
-        self.signal(signal.SIGTERM)
-        assert self.process.wait(grace_seconds) == 0, f"{self.name} did not stop cleanly"
-        self.disconnect()
-
-    def lose(self):
-        """Ends the container as the loss of its machine does: no connection is closed."""
-        self.disconnect()
-        self.signal(signal.SIGKILL)
-        self.process.wait()
 
     def disconnect(self):
         run(f"ip link delete port{self.number}")
