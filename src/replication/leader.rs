@@ -128,6 +128,11 @@ impl LeaderState {
     /// replaced. The follower resets its commit position, so the high watermark is sent again.
     pub fn reset_follower(&mut self, node: NodeId) {
         self.sent_watermarks.remove(&node);
+        // Its progress has confirmed the last truncation. Without this, a successor that refuses
+        // the old leader's frames after a planned change would seem to dispute that truncation.
+        if self.reached.contains_key(&node) {
+            self.truncating.remove(&node);
+        }
         if !is_planted("progress never reset") {
             self.reached.remove(&node);
         }

@@ -60,4 +60,19 @@ mod tests {
 
         assert_eq!(proposals, [false, true, false]);
     }
+
+    #[test]
+    fn a_successor_that_is_reconciled_again_disputes_only_a_truncation_that_it_never_confirmed() {
+        let is_disputed = |has_confirmed: bool| {
+            let (nodes, kind) = ([1, 2].map(NodeId).to_vec(), SetKind::default());
+            let set = ReplicaSet::new(SetId(0), ShardId(0), nodes, kind, LeaderEpoch(1));
+            let mut state = LeaderState::new(set.into());
+            state.truncating.insert(NodeId(2));
+            (state.reached).extend(has_confirmed.then_some((NodeId(2), Sequence(5))));
+            state.reset_follower(NodeId(2));
+            state.is_disputed()
+        };
+
+        assert_eq!([true, false].map(is_disputed), [false, true]);
+    }
 }
