@@ -24,8 +24,8 @@ use crate::security::Security;
 use crate::settings::{Settings, flags::Serve};
 use crate::{bind, config_file, logs};
 
-/// The time after a stop signal at which the process exits in any case. A controlled shutdown takes
-/// at most 11 s, and Kubernetes kills a pod after 30 s.
+/// The time after a stop signal at which the process exits in any case. A controlled shutdown
+/// serves clients for at most 9 s before it flushes, and Kubernetes kills a pod after 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The resolved startup configuration, complete before the first shard thread starts.
@@ -120,8 +120,8 @@ fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure>
     let mut peers = list.bind(cores)?;
     let is_new = !data_dir::has_manifest(&settings.directories[0]);
     settings.node = Some(peers.join(settings.node, is_new)?);
-    if !is_new && peers.needs_admission(&settings.directories) {
-        peers.join(settings.node, true)?;
+    if !is_new {
+        peers.confirm_membership(&settings.directories)?;
     }
     // The shards derive these defaults again only when the number of nodes changes.
     replicate(&mut settings.broker, peers.count());

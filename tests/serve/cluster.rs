@@ -41,6 +41,11 @@ impl Nodes {
         self.scratch.path(&format!("node-{node}"))
     }
 
+    /// Returns the file with the output of the node's last process.
+    fn log(&self, node: usize) -> PathBuf {
+        self.scratch.path(&format!("node-{node}.log"))
+    }
+
     pub fn start_node(&mut self, node: usize) {
         self.start_with_peers(node, &[]);
     }
@@ -92,10 +97,11 @@ impl Nodes {
             .args(flags)
             .arg("--data-dir")
             .arg(self.data(node));
+        let log = std::fs::File::create(self.log(node)).expect("a scratch file");
         command
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+            .stdout(log.try_clone().expect("a descriptor"))
+            .stderr(log);
         system::die_with_parent(&mut command);
         self.processes[node] = Some(command.spawn().expect("it starts"));
     }
@@ -268,18 +274,66 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
     nodes.check(3_000);
 }
 
-#[test]
-fn a_node_that_first_had_a_wrong_list_of_peers_joins() {
-    let mut nodes = Nodes::down("wrong-list");
+/// Starts a cluster of one node, and returns it with the peer addresses of two nodes.
+fn alone(name: &str) -> (Nodes, [String; 2]) {
+    let mut nodes = Nodes::down(name);
     let [first, second, _] = nodes.ports[1].map(|port| format!("127.0.0.1:{port}"));
     nodes.start_with(0, &["--peer-address", &first]);
     wait_for("the first node", || nodes.run("cluster status", ""));
-    nodes.start_node(1);
-    wait_for("the journal of the second node", || {
-        let mut files = std::fs::read_dir(nodes.data(1).join("shard-0")).ok()?;
-        files.next().map(drop)
-    });
+    (nodes, [first, second])
+}
+
+impl Nodes {
+    /// Stops a node once it has created its journal.
+    fn stop_when_started(&mut self, node: usize) {
+        wait_for("the node's journal", || {
+            let mut files = std::fs::read_dir(self.data(node).join("shard-0")).ok()?;
+            files.next().map(drop)
+        });
+        self.stop(node);
+    }
+
+    fn await_log(&self, node: usize, text: &str) {
+        wait_for(text, || {
+            let log = std::fs::read_to_string(self.log(node)).ok()?;
+            log.contains(text).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_node_does_not_join_under_a_members_id_that_is_left_from_a_wrong_list() {
+    let (mut nodes, [first, second]) = alone("leftover-id");
+    let wrong = format!("{second},127.0.0.1:{}", nodes.ports[1][2]);
+    let listen = format!("127.0.0.1:{}", nodes.ports[0][1]);
+    nodes.spawn(
+        1,
+        &["--peers", &wrong, "--node-id", "1", "--listen", &listen],
+    );
+    nodes.stop_when_started(1);
+
+    nodes.start_with(1, &["--join", &first, "--peer-address", &second]);
+
+    nodes.await_log(1, "joined no cluster: empty the directory");
+}
+
+#[test]
+fn a_node_of_another_cluster_says_that_it_must_be_emptied_to_join() {
+    let (mut nodes, [first, second]) = alone("other-cluster");
+    nodes.start_with(1, &["--peer-address", &second]);
+    nodes.await_log(1, "started in");
     nodes.stop(1);
+
+    nodes.start_with(1, &["--join", &first, "--peer-address", &second]);
+
+    nodes.await_log(1, "stop this node and empty the directory");
+}
+
+#[test]
+fn a_node_that_first_had_a_wrong_list_of_peers_joins_and_can_change_its_address() {
+    let (mut nodes, [first, second]) = alone("wrong-list");
+    nodes.start_node(1);
+    nodes.stop_when_started(1);
 
     nodes.start_with(1, &["--join", &first, "--peer-address", &second]);
 
@@ -288,6 +342,15 @@ fn a_node_that_first_had_a_wrong_list_of_peers_joins() {
         let status = nodes.run("cluster status", "")?;
         status.contains(&address).then_some(())
     });
+    nodes.await_log(1, "started in");
+    nodes.stop(1);
+
+    let moved = format!("127.0.0.1:{}", nodes.ports[1][2]);
+    nodes.start_with(1, &["--join", &first, "--peer-address", &moved]);
+
+    nodes.await_log(1, "started in");
+    let log = std::fs::read_to_string(nodes.log(1)).expect("it has logged");
+    assert!(!log.contains("another cluster"), "{log}");
 }
 
 #[test]

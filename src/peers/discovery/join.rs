@@ -16,6 +16,10 @@ pub struct JoinClient {
     secrets: Vec<Vec<u8>>,
     sent: Proof,
     members: Vec<Peer>,
+    /// The cluster's name in the last response.
+    cluster: String,
+    /// Whether the id may be that of a member at another address, whose disk this node replaces.
+    may_replace: bool,
 }
 
 /// The result of one request.
@@ -44,12 +48,20 @@ impl JoinClient {
             secrets: secrets.map(<[u8]>::to_vec).collect(),
             sent: Proof::default(),
             members: Vec::new(),
+            cluster: String::new(),
+            may_replace: true,
         }
     }
 
     /// Sets the node's role, which needs a chosen id.
     pub fn with_role(mut self, role: Role) -> Self {
         self.request.role = role;
+        self
+    }
+
+    /// Gives up if a member at another address has the id, which is left from an earlier start.
+    pub fn with_leftover_id(mut self) -> Self {
+        self.may_replace = false;
         self
     }
 
@@ -68,6 +80,15 @@ impl JoinClient {
             return JoinProgress::Refused("it has another secret, or is no Thalweg node".into());
         };
         self.members = response.peers().collect();
+        self.cluster.clone_from(&response.cluster);
+        if let Some(owner) = self.other_owner_of_id().filter(|_| !self.may_replace) {
+            return JoinProgress::Refused(format!(
+                "node {} is at {}, and this data directory has that id from a start at which it \
+                 joined no cluster: empty the directory",
+                owner.node.0,
+                owner.address()
+            ));
+        }
         let pending = || JoinProgress::Pending("the node id is not committed yet".to_owned());
         match (response.admission, self.request.node) {
             (Some(Admission::Admitted), Some(node)) => JoinProgress::Admitted(node),
@@ -85,6 +106,17 @@ impl JoinClient {
             (Some(Admission::Deferred(why)), _) => JoinProgress::Pending(why),
             _ => pending(),
         }
+    }
+
+    fn other_owner_of_id(&self) -> Option<&Peer> {
+        let request = &self.request;
+        let mut members = self.members.iter();
+        members.find(|it| Some(it.node) == request.node && it.address() != request.address)
+    }
+
+    /// Returns the name of the cluster that has responded, which is empty if it has none yet.
+    pub fn cluster_name(&self) -> &str {
+        &self.cluster
     }
 
     /// Returns whether the last response named `local` as a member, or `None` before a response.

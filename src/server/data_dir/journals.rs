@@ -48,10 +48,16 @@ pub fn open_metadata(dir: &DataDir) -> Result<MetadataLog, Failure> {
     MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(dir, first, &it))
 }
 
-/// Returns true if the node has ever received the state of a quorum.
-pub(crate) fn was_in_cluster(dir: &DataDir) -> Result<bool, Failure> {
-    let (journal, _) = open_journal(dir, &dir.manifest.shards[0], &mut Nothing)?;
-    Ok(journal.range(StreamId::QUORUM).is_some())
+/// Returns the stored name of the node's cluster, or `None` if it never had the state of a quorum.
+pub(crate) fn cluster_name(dir: &DataDir) -> Result<Option<String>, Failure> {
+    let first = &dir.manifest.shards[0];
+    let (mut journal, mut shadow) = open_journal(dir, first, &mut Nothing)?;
+    if journal.range(StreamId::QUORUM).is_none() {
+        return Ok(None);
+    }
+    let log = MetadataLog::open(&mut journal, &mut shadow);
+    let log = log.map_err(|it| unreadable(dir, first, &it))?;
+    Ok(Some(log.metadata().cluster_name().to_owned()))
 }
 
 pub(crate) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {

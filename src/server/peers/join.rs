@@ -84,6 +84,12 @@ pub fn resolve(
 }
 
 impl PeerList {
+    fn join_client(&self, wanted: Option<NodeId>) -> JoinClient {
+        let (address, secrets) = (self.local.address(), &self.secrets);
+        JoinClient::new(address, wanted, &secrets.own, secrets.other.as_deref())
+            .with_role(self.role)
+    }
+
     pub(super) fn check_address(&self) -> Result<(), Failure> {
         if self.listener.concrete_host().is_some() && self.listener.port != 0 {
             return Ok(());
@@ -136,10 +142,7 @@ impl Peers {
         if list.seeds.is_empty() {
             return Ok(list.local.node);
         }
-        let (address, secrets) = (list.local.address(), &list.secrets);
-        let wanted = wanted.filter(|_| is_new);
-        let client = JoinClient::new(address, wanted, &secrets.own, secrets.other.as_deref());
-        let mut client = client.with_role(list.role);
+        let mut client = list.join_client(wanted.filter(|_| is_new));
         if is_new {
             list.local.node = admission(&mut client, &list.seeds, list.role == Role::Combined)?;
         } else {
@@ -153,24 +156,52 @@ impl Peers {
         }
         list.peers = client.peers_with(&list.local);
         self.is_member = client.is_member(&list.local);
+        self.seed_cluster = client.cluster_name().to_owned();
         Ok(list.local.node)
     }
 
-    /// Returns true if `join` took a data directory for a member's, although its node has never
-    /// been in a cluster. A first start with a wrong `--peers` leaves such a directory.
-    pub(crate) fn needs_admission(&self, directories: &[PathBuf]) -> bool {
+    /// Checks the data directory that `join` has taken for a member's. A first start with a wrong
+    /// `--peers` leaves one that was never in a cluster, and its node is admitted now.
+    ///
+    /// # Errors
+    /// As for `join`, or another member has the directory's node id.
+    pub(crate) fn confirm_membership(&mut self, directories: &[PathBuf]) -> Result<(), Failure> {
         // Reading the journal takes as long as a start, so members must rarely get that far.
         let has_joined = || data_dir::peer_address(&directories[0]).is_some();
         if self.list.seeds.is_empty() || self.is_member.unwrap_or_else(has_joined) {
-            return false;
+            return Ok(());
         }
         // The start reports a directory that cannot be read, or that belongs to another node.
-        let Ok(Some(dir)) = data_dir::read_unlocked(directories) else {
-            return false;
+        let dir = data_dir::read_unlocked(directories).ok().flatten();
+        let list = &mut self.list;
+        let is_own = |it: &DataDir| it.manifest.node == list.local.node;
+        let Some(dir) = dir.filter(|it| it.manifest.created_with_peers && is_own(it)) else {
+            return Ok(());
         };
-        dir.manifest.created_with_peers
-            && dir.manifest.node == self.list.local.node
-            && journals::was_in_cluster(&dir).is_ok_and(|was| !was)
+        let is_foreign = |name: &str| {
+            let are_known = !name.is_empty() && !self.seed_cluster.is_empty();
+            // A recovery changes the name during the start.
+            are_known && name != self.seed_cluster && dir.manifest.recovery.is_none()
+        };
+        match journals::cluster_name(&dir) {
+            Ok(None) => {
+                let mut client = list.join_client(Some(list.local.node)).with_leftover_id();
+                admission(&mut client, &list.seeds, list.role == Role::Combined)?;
+                list.peers = client.peers_with(&list.local);
+            }
+            // The node goes on, because the node of `--join` may be the one that has lost its disk.
+            Ok(Some(name)) if is_foreign(&name) => {
+                list.peers = vec![list.local.clone()];
+                thalweg_base::error!(
+                    "the node of --join is in another cluster than {}, so this node does not join \
+                     it. If that cluster is the right one, stop this node and empty the directory, \
+                     which deletes its records",
+                    dir.path.display()
+                );
+            }
+            Ok(Some(_)) | Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Stores the address of a node that has joined, so that later starts need no flag.

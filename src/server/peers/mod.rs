@@ -56,6 +56,8 @@ pub struct Peers {
     pub listeners: Listeners,
     /// Whether the node of `--join` knows this one, if it has answered.
     is_member: Option<bool>,
+    /// The name of that node's cluster, or empty if it is unknown.
+    seed_cluster: String,
 }
 
 /// The state of the data directory at startup.
@@ -277,6 +279,7 @@ impl PeerList {
             list: self.clone(),
             listeners,
             is_member: None,
+            seed_cluster: String::new(),
         })
     }
 }
