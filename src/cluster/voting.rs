@@ -60,9 +60,11 @@ pub struct Voting {
 
 /// Returns true if the removal of a node is about to leave two voters, and no node that could
 /// become the third. The loss of either disk would then stop the cluster, so one gives up its vote
-/// first.
+/// first. A node that has not completed its join does not count, because it may never start.
 pub fn has_surplus_voter(voters: &Voters, roster: &Roster) -> bool {
-    let has_candidate = || voters.learners.iter().any(|node| roster.may_vote(*node));
+    let is_candidate =
+        |node: &NodeId| roster.may_vote(*node) && !roster.reserved.contains_key(node);
+    let has_candidate = || voters.learners.iter().any(is_candidate);
     !roster.removing.is_empty() && voters.all().count() == 2 && !has_candidate()
 }
 
@@ -318,5 +320,16 @@ mod tests {
         world.roster.removed.insert(NodeId(3));
 
         assert_eq!(world.after(Span(0), None), change(Change::Remove, 3));
+    }
+
+    #[test]
+    fn a_node_that_has_not_completed_its_join_does_not_count_as_the_third_voter() {
+        let mut world = World::new(2, 4);
+        world.roster.removing.insert(NodeId(2));
+        assert!(!has_surplus_voter(&world.voters, &world.roster));
+
+        world.roster.reserved.insert(NodeId(3), "d:1".to_owned());
+
+        assert!(has_surplus_voter(&world.voters, &world.roster));
     }
 }
