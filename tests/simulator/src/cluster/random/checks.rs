@@ -24,8 +24,9 @@ use thalweg_wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
 const SETTLING: Span = Span::seconds(7);
-/// How often lag is compared. Compaction or an election may come after it was last measured.
-const LAG_ATTEMPTS: usize = 4;
+/// How often lag is compared. Compaction or an election may come after it was last measured,
+/// and a slow worker thread takes half a minute to compact all partitions that are due.
+const LAG_ATTEMPTS: usize = 10;
 
 impl Run {
     /// Runs all end-of-run checks. The cluster must be healthy.

@@ -9,6 +9,7 @@ use super::super::faults::{repair_all, restart};
 use super::super::ledger::PartitionId;
 use super::super::run::Run;
 use super::super::scenario::pick;
+use super::super::sim::Sim;
 use crate::broker::configs::TOPIC;
 use crate::broker::{fetch_of, produce_of};
 use thalweg_base::Span;
@@ -33,6 +34,8 @@ const KEYS: usize = 4;
 /// The number of large records that lie between those values and the newer ones.
 const FILLERS: usize = 30;
 const FILLER_BYTES: usize = 20_000;
+/// How long a shard compacts nothing after an earlier fault has aborted a round.
+const COMPACTION_BACKOFF: Span = Span::seconds(60);
 
 impl Run {
     /// Lets a leader compact values away while its followers are down, and then elects one of them.
@@ -112,14 +115,18 @@ impl Run {
         self.write_values(id, shared..fillers, &"x".repeat(FILLER_BYTES))?;
         self.write_values(id, 0..KEYS, "deposed")?;
         let place = self.sim.place(id)?;
-        self.until("a leader does not compact", |run| {
-            let shard = run.sim.cluster.owner_of(nodes[0], place);
+        let is_compacted = |sim: &mut Sim| {
+            let shard = sim.cluster.owner_of(nodes[0], place);
             shard.map(|it| it.parts().replicas).is_some_and(|it| {
                 let state = it
                     .partitions
                     .compaction_state(&it.journal, place.stream, &[]);
                 state.until.0 as usize >= fillers + KEYS
             })
+        };
+        self.wait_for(COMPACTION_BACKOFF, is_compacted);
+        self.until("a leader does not compact", |run| {
+            is_compacted(&mut run.sim)
         })?;
         Some(id)
     }
