@@ -58,6 +58,21 @@ impl Journal {
         ByteCount(exact.map(|part| part.bytes).sum())
     }
 
+    /// Returns the parts of `stream`, oldest first, each with a lower bound on its bytes and with
+    /// whether it is in a sealed segment.
+    pub fn counted_extents(
+        &self,
+        stream: StreamId,
+    ) -> impl Iterator<Item = (Extent, ByteCount, bool)> {
+        let stream = self.writer.catalog.streams.get(stream).into_iter();
+        let parts = stream.flat_map(|stream| stream.parts.iter().map(|part| (stream.first, part)));
+        parts.map(|(first, part)| {
+            let counted = ByteCount(if part.is_exact { part.bytes } else { 0 });
+            let is_sealed = part.segment != self.writer.open_segment();
+            (part.extent(first), counted, is_sealed)
+        })
+    }
+
     /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.
     pub fn recount(&mut self, stream: StreamId) {
         self.recount.request(stream, &self.writer);

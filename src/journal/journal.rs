@@ -17,7 +17,7 @@ use crate::write::reserve::REMOVALS_SHARE;
 use crate::write::writer::{Start, Writer};
 use thalweg_base::crc::crc32c;
 use thalweg_base::limits::STAGED_BYTES_MAX;
-use thalweg_base::{Now, Span, Ticks};
+use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, FileId};
 
 use super::damage::Damage;
@@ -228,6 +228,16 @@ impl Journal {
     pub fn share_cache(&mut self) {
         let share = self.writer.settings.cache_bytes;
         self.memory.growth = Growth::shared(self.writer.now, share, self.writer.pool.clone());
+    }
+
+    /// Returns this journal's own share of the cache, `Settings::cache_bytes`.
+    pub fn cache_bytes(&self) -> ByteCount {
+        self.writer.settings.cache_bytes
+    }
+
+    /// Sets how much of the cache's budget the caller uses for buffers of its own.
+    pub fn lend_cache(&mut self, bytes: ByteCount) {
+        self.memory.lent = bytes.0;
     }
 
     /// Lets the cache grow to its limit with entries that no reader has requested yet.

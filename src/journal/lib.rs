@@ -103,7 +103,7 @@ pub use read::stretches::ENTRIES_PER_SLICE;
 pub use requests::{
     DAMAGED_ROWS, Extent, FIRST_CATCH_UP, FIRST_COPY, FIRST_REPAIR, READ_BACK, ROWS_ONLY, ReadDone,
     ReadRequest, ReadToken, Reader, Replay, RewriteRequest, Rewriting, SET_ASIDE, ScrubSettings,
-    SearchRequest, Settings, Snapshots, SortSettings, UNCACHED, VERIFY,
+    SearchRequest, Settings, Snapshots, SortSettings, TIER_READ, UNCACHED, VERIFY,
 };
 pub use scrub::{ScrubRange, Scrubbed};
 pub use space::DiskUsage;

@@ -111,6 +111,9 @@ pub const FIRST_COPY: ReadToken = ReadToken(1 << 62);
 /// The token of the reads that copy records to set them aside.
 pub const SET_ASIDE: ReadToken = ReadToken(FIRST_COPY.0 + 1);
 
+/// The token of the reads that move records to an object store.
+pub const TIER_READ: ReadToken = ReadToken(FIRST_COPY.0 + 2);
+
 /// The first token of the reads for followers that catch up.
 pub const FIRST_CATCH_UP: ReadToken = ReadToken(1 << 63);
 
@@ -160,11 +163,13 @@ pub enum Reader {
     Cleaner,
     Sorter,
     Scrub,
+    /// The move of old records to an object store.
+    Tier,
 }
 
 impl Reader {
     /// All readers, in the order of their discriminants.
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Fetch,
         Self::CatchUp,
         Self::Repair,
@@ -175,6 +180,7 @@ impl Reader {
         Self::Cleaner,
         Self::Sorter,
         Self::Scrub,
+        Self::Tier,
     ];
 
     /// Returns the value of the metrics' label `reader`.
@@ -190,6 +196,7 @@ impl Reader {
             Self::Cleaner => "cleaner",
             Self::Sorter => "sorter",
             Self::Scrub => "scrub",
+            Self::Tier => "tier",
         }
     }
 }
@@ -203,6 +210,7 @@ impl ReadToken {
             SCRUB | RECHECK => Reader::Scrub,
             PEEK => Reader::Lag,
             SET_ASIDE => Reader::SetAside,
+            TIER_READ => Reader::Tier,
             FIRST_COPY | READ_BACK => Reader::Move,
             // This range includes `VERIFY`, `ROWS_ONLY` and `DAMAGED_ROWS`.
             _ if self >= FIRST_REPAIR => Reader::Repair,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::block::Block;
 use super::disk::{DiskDone, DiskOp};
 use super::real::Session;
+use super::store::StoreRequest;
 use super::tls::{Secure, Secured, TlsFailure};
 use thalweg_base::{ByteCount, ShardId, Ticks};
 
@@ -209,6 +210,9 @@ pub struct Actions<M> {
     /// Background tasks of logins, such as password hashing. They share a low-priority thread with
     /// the clients' TLS handshakes. The queue is unbounded, so a shard must limit its tasks.
     pub logins: Vec<Errand<M>>,
+    /// Requests to the object store. Each result arrives like that of an errand, within about
+    /// `STORE_TIMEOUT`, or that time for each page of a listing.
+    pub store: Vec<StoreRequest<M>>,
     /// The new deadline of the state machine's single timer. `None` leaves it unchanged.
     pub wake_at: Option<Ticks>,
     /// Requests an `Event::Clock`, which reports whether the wall clock is synchronised.
@@ -253,6 +257,7 @@ impl<M> Actions<M> {
             errands,
             chores,
             logins,
+            store,
             dial,
             bind,
             open,
@@ -265,7 +270,7 @@ impl<M> Actions<M> {
         } = self;
         let started = dial.len() + secure.len() + attach.len();
         let ended = close.len() + reset.len() + finish.len() + detach.len();
-        let tasks = errands.len() + chores.len() + logins.len();
+        let tasks = errands.len() + chores.len() + logins.len() + store.len();
         let listeners = bind.len() + open.len() + shut.len();
         let changes_phase = *listen || *serves || *stop_listening || stopped.is_some();
         started + ended + tasks + listeners > 0 || changes_phase || *ask_clock
@@ -303,6 +308,7 @@ impl<M> Default for Actions<M> {
             errands: Vec::new(),
             chores: Vec::new(),
             logins: Vec::new(),
+            store: Vec::new(),
             dial: Vec::new(),
             bind: Vec::new(),
             open: Vec::new(),

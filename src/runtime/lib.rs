@@ -1,7 +1,7 @@
 //! Runtime: the only module that touches the operating system.
 //!
-//! Knows: cores, memory, sockets, files, clocks; how a state machine is driven by events and
-//! actions.
+//! Knows: cores, memory, sockets, files, clocks, the requests to an object store; how a state
+//! machine is driven by events and actions.
 //! Must not know: Kafka, the meaning of bytes.
 //! May use: `base`. Used by: every module that is driven, and by `server` and `cli`.
 //!
@@ -35,6 +35,7 @@ mod screen;
 pub mod shadow;
 mod shared;
 mod stack;
+pub mod store;
 mod system;
 mod terminal;
 mod tls;

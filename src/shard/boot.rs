@@ -1,5 +1,7 @@
 //! Opens a shard: recovers its journal and partitions before the first event.
 
+use std::sync::Arc;
+
 use crate::api::requests::Requests;
 use crate::api::security::control::AccessControl;
 use crate::clients::Clients;
@@ -26,7 +28,8 @@ use thalweg_journal::{
 };
 use thalweg_log::Partitions;
 use thalweg_runtime::Boot;
-use thalweg_runtime::real::{Config, Driver, RunError, ZeroCopyMode, run_with};
+use thalweg_runtime::real::{self, Config, Driver, RunError, ZeroCopyMode};
+use thalweg_runtime::store::ObjectStore;
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
@@ -68,11 +71,26 @@ pub fn run(
     config: Config,
     shards: Vec<ShardConfig>,
 ) -> Result<u8, RunError> {
+    run_with_store(driver, zero_copy, config, shards, None)
+}
+
+/// Like `run`, with the object store of tiered topics.
+///
+/// # Errors
+/// See `thalweg_runtime::real::run_on`.
+#[inline(never)]
+pub fn run_with_store(
+    driver: Driver,
+    zero_copy: ZeroCopyMode,
+    config: Config,
+    shards: Vec<ShardConfig>,
+    store: Option<Arc<dyn ObjectStore>>,
+) -> Result<u8, RunError> {
     let open = move |boot: Boot<'_>| {
         let config = shards[usize::from(boot.shard.0)].clone();
         Shard::open(boot, config)
     };
-    run_with(driver, zero_copy, config, open)
+    real::run_with_store(driver, zero_copy, config, store, open)
 }
 
 /// How long the producers of a single node wait on a full disk while dead bytes are reclaimed. It

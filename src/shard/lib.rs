@@ -77,7 +77,7 @@ pub mod compat;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-pub use boot::{ShardError, run};
+pub use boot::{ShardError, run, run_with_store};
 pub use clients::early_clients::OWN_SOFTWARE;
 pub use config::ShardConfig;
 pub use config::address::{Addresses, Endpoint, Listener};

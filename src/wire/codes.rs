@@ -71,6 +71,10 @@ pub const SET_ASIDE: i32 = 10_090;
 /// It is sent only if the request has an empty such field.
 pub const DISK_USE: i32 = 10_091;
 
+/// A Thalweg tagged field on a DescribeLogDirs partition of a tiered topic, from its leader: the
+/// bytes in the object store as an i64, or -1 if they are unknown.
+pub const REMOTE_BYTES: i32 = 10_092;
+
 /// An empty Thalweg tagged field in ApiVersions, sent only to the CLI: broker ids are the node id
 /// times 1000 plus the shard.
 pub const BROKER_IDS_OF_NODES: i32 = 10_012;

@@ -1,12 +1,14 @@
 //! Each core's three threads for background tasks: errands with normal priority, and chores and
-//! logins with low priority.
+//! logins with low priority. The client of the object store has threads of its own.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::error::RunError;
 use super::handshake::{Step, StepRunner};
 use super::mesh::{Envelope, Mailbox, ShardMessage};
 use crate::event::{Actions, Errand};
+use crate::store::{ObjectStore, StoreError, StoreRequest};
 use crate::system;
 use thalweg_base::ShardId;
 
@@ -21,11 +23,17 @@ pub(super) struct BackgroundThreads<M> {
     errands: Sender<Task<M>>,
     chores: Sender<Task<M>>,
     logins: Sender<Task<M>>,
+    store: Option<Arc<dyn ObjectStore>>,
+    mailbox: Mailbox<M>,
 }
 
 impl<M: Send + 'static> BackgroundThreads<M> {
     /// Starts the threads. The caller must not be pinned, since they inherit its affinity.
-    pub(super) fn start(core: usize, mailbox: Mailbox<M>) -> Result<Self, RunError> {
+    pub(super) fn start(
+        core: usize,
+        mailbox: Mailbox<M>,
+        store: Option<Arc<dyn ObjectStore>>,
+    ) -> Result<Self, RunError> {
         let start_low = |name: &str| {
             let mailbox = mailbox.clone();
             start(format!("{name}-{core}"), move |tasks| {
@@ -34,6 +42,8 @@ impl<M: Send + 'static> BackgroundThreads<M> {
             })
         };
         Ok(Self {
+            store,
+            mailbox: mailbox.clone(),
             chores: start_low("chores")?,
             logins: start_low("logins")?,
             errands: start(format!("errands-{core}"), move |tasks| run(tasks, &mailbox))?,
@@ -49,9 +59,7 @@ impl<M: Send + 'static> BackgroundThreads<M> {
             let _ = runner.send(Task::Step(step));
         })
     }
-}
 
-impl<M> BackgroundThreads<M> {
     /// Queues the background tasks in `actions`.
     pub(super) fn submit(&self, shard: ShardId, actions: &mut Actions<M>) {
         let errands = actions.errands.drain(..).map(|it| (&self.errands, it));
@@ -60,6 +68,21 @@ impl<M> BackgroundThreads<M> {
         for (runner, errand) in errands.chain(chores).chain(logins) {
             // The thread outlives the event loop.
             let _ = runner.send(Task::Errand(shard, errand));
+        }
+        for request in actions.store.drain(..) {
+            self.submit_to_store(shard, request);
+        }
+    }
+
+    fn submit_to_store(&self, shard: ShardId, request: StoreRequest<M>) {
+        let mailbox = self.mailbox.clone();
+        let request = request.map(move |message| {
+            let (from, to) = (shard, shard);
+            mailbox.put(Envelope::Message(ShardMessage { from, to, message }));
+        });
+        match &self.store {
+            Some(store) => store.submit(request),
+            None => (request.on_result)(Err(StoreError::not_configured())),
         }
     }
 }

@@ -37,6 +37,7 @@ use crate::machine::{Boot, Machine};
 use crate::prefault::Prefaulter;
 use crate::probe;
 use crate::shared::SharedCounters;
+use crate::store::ObjectStore;
 use crate::system::{self, Errno};
 use thalweg_base::{ShardId, Span};
 
@@ -115,10 +116,26 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E> + Send + Sync + 'static,
 {
+    run_with_store(driver, zero_copy, config, None, factory)
+}
+
+/// Runs like `run_with`, and passes `Actions::store` to `store`.
+pub fn run_with_store<M, E, F>(
+    driver: Driver,
+    zero_copy: ZeroCopyMode,
+    config: Config,
+    store: Option<Arc<dyn ObjectStore>>,
+    factory: F,
+) -> Result<u8, RunError>
+where
+    M: Machine + 'static,
+    E: fmt::Display,
+    F: Fn(Boot<'_>) -> Result<M, E> + Send + Sync + 'static,
+{
     #[cfg(any(test, feature = "faults"))]
     crate::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
-    let (plans, mailboxes) = plan::<M>(driver, zero_copy, config)?;
+    let (plans, mailboxes) = plan::<M>(driver, zero_copy, config, store)?;
     let _monitor = SocketMonitor::start(mailboxes.clone())?;
     let first = mailboxes[0].clone();
     stats.on_summary(move || first.put(Envelope::Summary));
@@ -174,6 +191,7 @@ fn plan<M: Machine>(
     driver: Driver,
     zero_copy: ZeroCopyMode,
     mut config: Config,
+    store: Option<Arc<dyn ObjectStore>>,
 ) -> Result<Plans<M>, RunError> {
     check_shape(&config)?;
     // A core without a shard would have nothing to do.
@@ -220,7 +238,7 @@ fn plan<M: Machine>(
             mailbox: mailboxes[number].clone(),
             envelopes,
             helper: start_helper(number, mailboxes[number].clone())?,
-            background: BackgroundThreads::start(number, mailboxes[number].clone())?,
+            background: BackgroundThreads::start(number, mailboxes[number].clone(), store.clone())?,
             mesh: mesh.clone(),
             stats: config.stats.clone(),
             stopper: config.stopper.clone(),

@@ -25,6 +25,7 @@ mod net;
 mod network;
 mod queue;
 mod step;
+mod store;
 mod tls;
 
 pub use corruption::Corruption;
@@ -34,6 +35,7 @@ pub use faults::{DiskFaults, Plant, Tally};
 pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
+pub use store::{Bucket, SimStore, StoreFaults};
 pub use tls::SimulatedTls;
 pub use world::{BootFailure, Notice, SocketId, TurnTimes, World};
 

@@ -22,6 +22,7 @@ impl<M: Machine> World<M> {
             Due::Timer(token) => return Some(Notice::Timer(token)),
             Due::Down(socket, packet) => return self.arrive_down(socket, packet),
             Due::Up(socket, packet) => self.arrive_up(socket, packet),
+            Due::Store(step) => self.perform_in_store(*step, is_current),
             _ if !is_current => {}
             Due::Turn(slot) => return self.turn(slot),
             Due::Disk(slot, ticket) => {
@@ -180,6 +181,9 @@ impl<M: Machine> World<M> {
             let time = self.now + Span(self.latency_rng.below(delay_max.0));
             let message = work();
             self.schedule(time, Due::Mesh(slot, self.slots[slot].shard, message));
+        }
+        for request in actions.store.drain(..) {
+            self.submit_to_store(slot, request);
         }
     }
 

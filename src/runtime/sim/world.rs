@@ -14,6 +14,7 @@ use super::disk::SimDisk;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::network::{Link, NetworkFaults, Packet};
 use super::queue::EventQueue;
+use super::store::{SimStore, StoreStep};
 use crate::block::BlockPool;
 use crate::disk::Ticket;
 use crate::event::{Actions, Bound, ConnectionId, Dial, Event, ListenerId};
@@ -85,6 +86,8 @@ pub(super) enum Due<M> {
     Down(SocketId, Packet),
     /// Releases a `Send` that a planted bug held back.
     Release(SocketId),
+    /// A request reaches the object store.
+    Store(Box<StoreStep<M>>),
     Timer(u64),
 }
 
@@ -155,6 +158,8 @@ pub struct World<M: Machine> {
     /// A second startup port, for connections from other nodes.
     pub nodes_port: Option<u16>,
     pub network: NetworkFaults,
+    /// The object store that this process is configured with.
+    pub store: Option<SimStore>,
     /// The longest that a shard with an event waits for its core. On a busy machine that is long,
     /// and one turn then handles many events.
     pub turn_delay_max: Span,
@@ -213,6 +218,7 @@ impl<M: Machine> World<M> {
             taken_ports: BTreeSet::new(),
             nodes_port: None,
             network: NetworkFaults::NONE,
+            store: None,
             turn_delay_max: Span::micros(2),
             mesh_delay_max: Span::micros(50),
             chore_delay_max: ERRAND_DELAY_MAX,

@@ -278,7 +278,7 @@ impl ReplicaManager {
                     turn.send_shard_move(turn.shard_id, ShardMoveMessage::ReadBack(done))
                 }
                 Reader::Move => turn.send_shard_move(turn.shard_id, ShardMoveMessage::Read(done)),
-                Reader::Lag | Reader::Cleaner | Reader::Sorter | Reader::Scrub => {
+                Reader::Tier | Reader::Lag | Reader::Cleaner | Reader::Sorter | Reader::Scrub => {
                     unreachable!("the journal keeps the result of {:?}", done.token)
                 }
             }
