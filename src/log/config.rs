@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::config_table::{ConfigKey, RECORD_BYTES_MAX, is_true, items};
+use super::tier_config::{TIER_ID, TierConfig, TierId};
 use thalweg_base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
 use thalweg_base::{Quoted, Span, WallMs};
 use thalweg_wire::batch::{Codec, TimestampType};
@@ -69,6 +70,7 @@ pub struct TopicConfig {
     pub zstd_level: i32,
     /// `mirror.state`: who may append.
     pub mirror: MirrorState,
+    pub tier: TierConfig,
 }
 
 /// The reason that a configuration is rejected (INVALID_CONFIG).
@@ -91,6 +93,8 @@ pub enum ConfigError {
     NotSupported { key: &'static str, value: String },
     /// `mirror.state` cannot be changed in this way, or for this topic.
     MirrorState { why: &'static str },
+    /// Tiered storage cannot be enabled, disabled or configured in this way.
+    Tiering { why: Box<str> },
 }
 
 impl Default for TopicConfig {
@@ -122,6 +126,7 @@ impl Default for TopicConfig {
             gzip_level: -1,
             zstd_level: 3,
             mirror: MirrorState::None,
+            tier: TierConfig::default(),
         }
     }
 }
@@ -136,6 +141,12 @@ impl TopicConfig {
     pub fn with(&self, overrides: &Overrides) -> Result<Self, ConfigError> {
         let mut config = *self;
         for (name, value) in overrides {
+            if name == TIER_ID
+                && let Some(id) = TierId::parse(value)
+            {
+                config.tier.id = Some(id);
+                continue;
+            }
             let key =
                 ConfigKey::find(name).ok_or(ConfigError::UnknownName { name: name.clone() })?;
             if value.len() > CONFIG_VALUE_BYTES_MAX {
@@ -215,7 +226,9 @@ impl TopicConfig {
             "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
                 return Err(not_supported(key, value));
             }
-            "remote.storage.enable" if is_true(value) => return Err(not_supported(key, value)),
+            "local.retention.ms" => self.tier.local_ms = number,
+            "local.retention.bytes" => self.tier.local_bytes = number,
+            "remote.log.copy.disable" => self.tier.is_copy_disabled = is_true(value),
             // A Kafka config that has no effect here (`ConfigKey::acts`).
             _ => {}
         }
@@ -289,6 +302,7 @@ impl fmt::Display for ConfigError {
                 write!(f, "{key}={value} is not supported by this broker yet")
             }
             Self::MirrorState { why } => write!(f, "{MIRROR_STATE} {why}"),
+            Self::Tiering { why } => f.write_str(why),
         }
     }
 }

@@ -73,6 +73,7 @@ pub mod error;
 pub mod offset;
 pub mod settled;
 mod streams;
+mod tier_config;
 
 #[doc(hidden)]
 pub mod compat;
@@ -117,6 +118,7 @@ pub use retention_clock::{
 pub use set_aside::{CopyFacts, CopyId, SET_ASIDE_READ};
 pub use settled::{Decided, Settled};
 pub use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
+pub use tier_config::{REMOTE_STORAGE_ENABLE, TIER_ID, TierConfig, TierId};
 pub use transactions::Aborted;
 
 #[cfg(test)]

@@ -64,8 +64,8 @@ pub use error::{BindError, RunError};
 pub use listen::{Listeners, those_there};
 #[cfg(any(test, feature = "conformance"))]
 pub use rig::{Scratch, check_conforms};
-pub use run::run_with, run_with_store;
 pub use run::{Config, ShardHome, run, run_on};
+pub use run::{run_with, run_with_store};
 pub(crate) use session::Session;
 pub use stats::{ShardPhase, Stats, TurnStats};
 pub use stop::Stopper;
