@@ -11,6 +11,7 @@ use super::broker_key::BrokerKey;
 use super::declared_topics::{self, CREATE_TOPICS};
 use super::listener_key::ListenerKey;
 use super::security_keys::SecurityValues;
+use super::tier_table::{STORE_URL, may_hold_credentials};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 /// Kafka's authorizers, with KRaft and with ZooKeeper. They decide alike.
@@ -126,6 +127,12 @@ const AUTHENTICATION_DELAY_MS: i64 = 100;
 /// Checks that `value` has the key's type, is in range, and is supported by this broker.
 pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigError> {
     let value = value.trim();
+    if key.name == STORE_URL && may_hold_credentials(value) {
+        let why = "the URL is shown to clients, so it must not have a user, a password or a query; \
+                   put credentials into remote.log.storage.option.NAME or the environment";
+        let value = "[hidden]".to_owned();
+        return Err(BrokerConfigError::Impossible { key, value, why });
+    }
     let Some(number) = key.expected().check(value) else {
         let value = value.to_owned();
         return Err(BrokerConfigError::Invalid { key, value });
@@ -138,7 +145,6 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
         CREATE_TOPICS if declared_topics::parse(value).is_err() => {
             "it must be a list of valid topics, NAME:PARTITIONS:REPLICAS each"
         }
-        "remote.log.storage.system.enable" if number == 1 => "there is no tiered storage: 'false'",
         "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
             "this broker cannot enforce a limit on the decompressed record size"
         }

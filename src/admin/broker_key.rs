@@ -16,6 +16,7 @@ use super::listener_key::{ListenerKey, is_of_a_listener};
 use super::no_op_table::NO_OP_CONFIGS;
 use super::security_keys::SecurityKey;
 use super::streams_table::STREAMS_CONFIGS;
+use super::tier_table::TIER_CONFIGS;
 use super::topic_defaults::TOPIC_DEFAULTS;
 
 /// Kafka's update mode of a key: whether it can change at runtime.
@@ -52,7 +53,7 @@ pub enum Named<'a> {
     Key(&'static BrokerKey),
     /// A per-listener key.
     Listener(ListenerKey<'a>),
-    /// A key of TLS, SASL, the authorizer or the audit log.
+    /// A key of TLS, SASL, the authorizer or the audit log, or an option of the object store.
     Security(SecurityKey),
     /// A Kafka key that this broker ignores.
     WithoutMeaning,
@@ -82,6 +83,7 @@ impl BrokerKey {
             .chain(CONSOLE_CONFIGS)
             .chain(GROUP_BOUNDS)
             .chain(STREAMS_CONFIGS)
+            .chain(TIER_CONFIGS)
             .chain(NO_OP_CONFIGS)
             .chain(TOPIC_DEFAULTS)
     }
@@ -208,7 +210,7 @@ impl BrokerKey {
 
 /// The keys that Kafka does not have, among those in tables that also hold Kafka's. A new field in
 /// `BrokerKey` would break the programs that construct or destructure that released struct.
-const THALWEG_KEYS: [&str; 25] = [
+const THALWEG_KEYS: [&str; 27] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -231,6 +233,8 @@ const THALWEG_KEYS: [&str; 25] = [
     "peer.address",
     "peer.join",
     "peer.secret.file",
+    "remote.log.storage.metadata.credentials.enable",
+    "remote.log.storage.url",
     "request.memory.bytes",
     "shards",
     "zero.copy.send",
@@ -259,6 +263,7 @@ mod tests {
         assert!(GROUP_BOUNDS.is_sorted_by_key(|key| key.name));
         assert!(NO_OP_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(STREAMS_CONFIGS.is_sorted_by_key(|key| key.name));
+        assert!(TIER_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(TOPIC_DEFAULTS.is_sorted_by_key(|key| key.name));
         assert!(IGNORED_KEYS.is_sorted());
         for key in BrokerKey::all() {

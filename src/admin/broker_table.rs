@@ -323,8 +323,6 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("queued.max.request.bytes", Long, "-1")
         .at_least(-1)
         .doc("As request.memory.bytes, over all shards; -1: that one decides."),
-    key("remote.log.storage.system.enable", Boolean, "false")
-        .doc("Tiered storage, which this broker does not have: only 'false' is possible."),
     optional("replica.selector.class", String).doc(
         "org.apache.kafka.common.replica.RackAwareReplicaSelector sends consumers to a replica in \
          their client.rack. Any other value, or none, leaves them with the leader.",

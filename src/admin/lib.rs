@@ -23,6 +23,7 @@ mod no_op_table;
 pub mod security_keys;
 pub mod security_table;
 mod streams_table;
+pub mod tier_table;
 mod topic_defaults;
 
 pub mod in_force;

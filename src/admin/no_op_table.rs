@@ -51,23 +51,9 @@ pub const NO_OP_CONFIGS: &[BrokerKey] = &[
     no_op("remote.log.manager.copier.thread.pool.size", Int, "10")
         .at_least(1)
         .doc("Threads of Kafka that copy to tiered storage."),
-    no_op(
-        "remote.log.manager.copy.max.bytes.per.second",
-        Long,
-        LONG_MAX,
-    )
-    .at_least(1)
-    .doc("The maximum rate of copies to tiered storage."),
     no_op("remote.log.manager.expiration.thread.pool.size", Int, "10")
         .at_least(1)
         .doc("Threads of Kafka that delete from tiered storage."),
-    no_op(
-        "remote.log.manager.fetch.max.bytes.per.second",
-        Long,
-        LONG_MAX,
-    )
-    .at_least(1)
-    .doc("How fast fetches may read from tiered storage."),
     no_op("remote.log.reader.threads", Int, "10")
         .at_least(1)
         .doc("Threads of Kafka that read from tiered storage."),

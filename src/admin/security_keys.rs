@@ -1,4 +1,5 @@
-//! The names and values of the keys in `security_table`.
+//! The names and values of the keys in `security_table`, and of the options of the object
+//! store.
 //!
 //! They are static, and some values are secrets. So they are stored apart from the other keys, and
 //! no listing, error or `Debug` output contains a value.
@@ -8,6 +9,7 @@ use std::fmt;
 
 use super::security_table::SecurityKind::{self, Boolean, Number, OneOf, Secret, Text};
 use super::security_table::{OF_LISTENER, SecurityDefinition};
+use super::tier_table::STORE_OPTION;
 
 const LISTENER_PREFIX: &str = "listener.name.";
 
@@ -20,6 +22,8 @@ pub struct SecurityKey {
     /// Kafka's name without a prefix.
     pub key: &'static str,
     kind: SecurityKind,
+    /// The NAME of `remote.log.storage.option.NAME`, in lower case and with underscores.
+    option: Option<String>,
 }
 
 /// The values of the security keys, by their full names in Kafka's spelling.
@@ -31,6 +35,14 @@ impl SecurityKey {
     pub fn read(name: &str) -> Option<Self> {
         // A hyphen has the length of a dot, so positions in `dotted` are positions in `name`.
         let dotted = name.replace('-', ".");
+        if let Some(option) = store_option(&dotted) {
+            return Some(Self {
+                scope: None,
+                key: STORE_OPTION,
+                kind: Secret,
+                option: Some(option.replace('.', "_").to_ascii_lowercase()),
+            });
+        }
         let Some(rest) = dotted.strip_prefix(LISTENER_PREFIX) else {
             return Some(Self::new(None, SecurityDefinition::find(&dotted)?));
         };
@@ -46,6 +58,7 @@ impl SecurityKey {
             scope,
             key: definition.name,
             kind: definition.kind,
+            option: None,
         }
     }
 
@@ -56,9 +69,10 @@ impl SecurityKey {
 
     /// Returns the full name in Kafka's spelling.
     pub fn name(&self) -> String {
-        match &self.scope {
-            Some(scope) => scoped_name(scope, self.key),
-            None => self.key.to_owned(),
+        match (&self.scope, &self.option) {
+            (Some(scope), _) => scoped_name(scope, self.key),
+            (None, Some(option)) => format!("{}.{option}", self.key),
+            (None, None) => self.key.to_owned(),
         }
     }
 
@@ -71,6 +85,12 @@ impl SecurityKey {
 /// Returns the name of `key` for a listener, or for `LISTENER.MECHANISM`.
 pub fn scoped_name(scope: &str, key: &str) -> String {
     format!("{LISTENER_PREFIX}{}.{key}", scope.to_ascii_lowercase())
+}
+
+/// Returns the NAME of `remote.log.storage.option.NAME`.
+fn store_option(name: &str) -> Option<&str> {
+    let option = name.strip_prefix(STORE_OPTION)?.strip_prefix('.')?;
+    (!option.is_empty()).then_some(option)
 }
 
 impl SecurityValues {
@@ -114,6 +134,12 @@ impl SecurityValues {
     /// Returns the keys that are set.
     pub fn keys(&self) -> impl Iterator<Item = SecurityKey> {
         self.0.keys().filter_map(|name| SecurityKey::read(name))
+    }
+
+    /// Returns the NAME and the value of each `remote.log.storage.option.NAME`.
+    pub fn store_options(&self) -> impl Iterator<Item = (&str, &str)> {
+        let values = self.0.iter();
+        values.filter_map(|(name, value)| Some((store_option(name)?, value.as_str())))
     }
 }
 

@@ -70,7 +70,7 @@ fn refusal(entries: Result<Vec<Entry>, ConfigFileError>) -> (usize, String) {
 #[test]
 fn an_unknown_or_impossible_key_names_line_key_and_the_nearest_known_one() {
     let unknown = refusal(parse_properties("\nnum.partition=3\n"));
-    let impossible = refusal(parse_properties("remote.log.storage.system.enable=true\n"));
+    let impossible = refusal(parse_properties("log.retention.ms=0\n"));
     let out_of_bounds = refusal(toml_file::parse("cores = 2\nnum-partitions = 0\n"));
     let twice = refusal(parse_properties("num.partitions=3\nnum-partitions=4\n"));
 
@@ -84,7 +84,7 @@ fn an_unknown_or_impossible_key_names_line_key_and_the_nearest_known_one() {
     assert!(
         impossible
             .1
-            .contains("remote.log.storage.system.enable='true' is not possible"),
+            .contains("log.retention.ms='0' is not possible"),
         "{impossible:?}"
     );
     assert_eq!(out_of_bounds.0, 2);
