@@ -6,6 +6,7 @@ use super::command::BrokerScope;
 use super::members::Membership;
 use super::replicas::ReplicaSet;
 use super::roster::RosterChange;
+use super::tiers::TierCommand;
 use super::topic::Topic;
 use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -79,6 +80,8 @@ pub enum ChangeKind {
     Roster(Arc<RosterChange>),
     /// Users, ACLs or client quotas have changed.
     Access(Arc<AccessChange>),
+    /// The identity object is stored, or a former prefix is emptied.
+    Tier(TierCommand),
 }
 
 impl Topic {

@@ -14,6 +14,7 @@ use super::reassignment::ReassignedPartitions;
 use super::replicas::{SetId, SetKind};
 use super::roster::RosterCommand;
 use super::shard_moves::ShardSwitch;
+use super::tiers::TierCommand;
 use thalweg_access::AccessCommand;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -287,6 +288,8 @@ pub enum Command {
     },
     /// Moves replicas to another shard of their node, which has flushed a complete copy of them.
     SwitchShard(ShardSwitch),
+    /// Records what a broker has done in the object store. Needs `MetadataVersion::Tiering`.
+    Tier(TierCommand),
 }
 
 impl Command {

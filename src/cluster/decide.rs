@@ -206,6 +206,7 @@ impl Metadata {
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
+            Command::Tier(command) => self.decide_tier(*command),
             Command::SwitchShard(switch) => self.switch_shard(switch),
             Command::Balance(command) => self.decide_balance(*command),
             Command::AddReplicas {
@@ -314,7 +315,8 @@ impl Metadata {
         if is_reserved(id) || self.topic_by_id(id).is_some() {
             return Err(Refusal::IdTaken);
         }
-        let configs = &self.with_mirror_state(name, None, with_internal_policy(name, configs))?;
+        let configs = self.with_mirror_state(name, None, with_internal_policy(name, configs))?;
+        let configs = &self.with_tiering(name, None, configs)?;
         let config = TopicConfig::from_overrides(configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
         let topic = Topic {
@@ -354,7 +356,8 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.require_topic(id)?);
         let configs = with_internal_policy(&topic.name, configs);
-        let configs = &self.with_mirror_state(&topic.name, Some(&topic), configs)?;
+        let configs = self.with_mirror_state(&topic.name, Some(&topic), configs)?;
+        let configs = &self.with_tiering(&topic.name, Some(&topic), configs)?;
         let ended_pause = ends_pause.or(topic.config.ended_pause);
         if topic.overrides == *configs && topic.config.ended_pause == ended_pause {
             return Err(Refusal::Unchanged);

@@ -17,6 +17,7 @@ use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use super::roster::RosterChange;
 use super::snapshot::Part;
+use super::tiers::TierCommand;
 use super::topic::{Run, Topic};
 use thalweg_access::AccessChange;
 use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -94,6 +95,7 @@ enum KindRecord {
     Roster(Arc<RosterChange>),
     QuorumMoved,
     Access(Arc<AccessChange>),
+    Tier(TierCommand),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -225,6 +227,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
             None => ChangeKind::QuorumMoved,
         },
         KindRecord::Access(change) => ChangeKind::Access(change),
+        KindRecord::Tier(command) => ChangeKind::Tier(command),
     };
     let version = record.version;
     Ok(Change { version, kind })
@@ -270,6 +273,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         ChangeKind::Roster(change) => KindRecord::Roster(change.clone()),
         ChangeKind::ControllerEpoch { .. } | ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),
+        ChangeKind::Tier(command) => KindRecord::Tier(*command),
     }
 }
 

@@ -74,6 +74,7 @@ mod snapshot;
 mod streams;
 #[cfg(test)]
 mod test_world;
+mod tiers;
 mod weighted_layout;
 
 #[doc(hidden)]
@@ -97,6 +98,7 @@ pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
+pub use tiers::{TierCommand, Tiers, enables_tiering};
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;
 

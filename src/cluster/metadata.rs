@@ -14,11 +14,12 @@ use super::members::{Members, Membership, NodeState, Registration};
 use super::metadata_version::MetadataVersion;
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
+use super::tiers::Tiers;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_access::AccessState;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::StreamId;
-use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
+use thalweg_log::{LeaderEpoch, Overrides, TierId, TopicConfig};
 
 /// The times of 4 elections are kept, at least 5 minutes apart: together they cover the last
 /// quarter of an hour, however often a process restarts.
@@ -68,6 +69,9 @@ pub struct Metadata {
     /// The number of changes that have moved partitions to another shard of a single node.
     pub(super) shard_switches: u32,
     pub(super) history: History,
+    pub(super) tiers: Tiers,
+    /// The name of the topic that has each tier id.
+    pub(super) tiered_topics: BTreeMap<TierId, Arc<str>>,
 }
 
 impl Default for Metadata {
@@ -98,6 +102,8 @@ impl Default for Metadata {
             has_removed_replicas: false,
             shard_switches: 0,
             history: History::default(),
+            tiers: Tiers::default(),
+            tiered_topics: BTreeMap::new(),
         }
     }
 }
@@ -146,6 +152,7 @@ impl Metadata {
             }
             ChangeKind::RetentionClock { at } => self.retention_clock = Some(*at),
             ChangeKind::Access(change) => self.access.apply(change),
+            ChangeKind::Tier(command) => self.apply_tier(*command),
             ChangeKind::ControllerEpoch { term } => {
                 self.history.begin_epoch(due, &self.cluster_id, *term);
             }
@@ -202,6 +209,7 @@ impl Metadata {
     fn apply_topic(&mut self, topic: &Arc<Topic>, what: TopicChange) {
         let before = self.topics.remove(&topic.name);
         let after = (what != TopicChange::Deleted).then_some(&**topic);
+        self.apply_tier_id(before.as_deref(), after);
         // Counting the new partitions first keeps the entries that both versions of the topic use.
         if after.is_some() {
             self.count(topic, before.as_deref(), true);

@@ -47,11 +47,13 @@ pub enum MetadataVersion {
     /// Clean elections that count as proof after a restart too, set-aside copies that expire, and
     /// retention defaults that only the running brokers decide.
     FaultModel = 15,
+    /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
+    Tiering = 16,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::FaultModel;
+    pub const LATEST: Self = Self::Tiering;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {

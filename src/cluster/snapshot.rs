@@ -16,6 +16,7 @@ use super::history::History;
 use super::members::Membership;
 use super::metadata::Metadata;
 use super::roster::Roster;
+use super::tiers::Tiers;
 use super::topic::Topic;
 use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -79,6 +80,8 @@ struct HeadRecord {
     shard_switches: u32,
     #[serde(default, skip_serializing_if = "History::is_empty")]
     history: History,
+    #[serde(default, skip_serializing_if = "Tiers::is_empty")]
+    tiers: Tiers,
 }
 
 fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
@@ -130,6 +133,7 @@ impl Writer {
             has_removed_replicas: metadata.has_removed_replicas,
             shard_switches: metadata.shard_switches,
             history: metadata.history.clone(),
+            tiers: metadata.tiers.clone(),
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
             } else {
@@ -263,6 +267,7 @@ impl<'a> Part<'a> {
                 metadata.has_removed_replicas = head.has_removed_replicas;
                 metadata.shard_switches = head.shard_switches;
                 metadata.history = head.history;
+                metadata.tiers = head.tiers;
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }

@@ -25,6 +25,17 @@ pub enum Reach {
     Never,
 }
 
+/// A part of a stream, without its trimmed entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetainedExtent {
+    pub extent: Extent,
+    /// Whether its size is counted, rather than estimated.
+    pub is_exact: bool,
+    /// Whether it is in a sealed segment.
+    pub is_sealed: bool,
+}
+
 /// An estimate of when an entry was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
@@ -58,18 +69,20 @@ impl Journal {
         ByteCount(exact.map(|part| part.bytes).sum())
     }
 
-    /// Returns the parts of `stream`, oldest first, each with a lower bound on its bytes and with
-    /// whether it is in a sealed segment.
-    pub fn counted_extents(
-        &self,
-        stream: StreamId,
-    ) -> impl Iterator<Item = (Extent, ByteCount, bool)> {
+    /// Returns the parts of `stream`, oldest first. Unlike in `extents`, the size of one that is
+    /// partly trimmed is an estimate of what remains.
+    pub fn retained_extents(&self, stream: StreamId) -> impl Iterator<Item = RetainedExtent> {
         let stream = self.writer.catalog.streams.get(stream).into_iter();
         let parts = stream.flat_map(|stream| stream.parts.iter().map(|part| (stream.first, part)));
         parts.map(|(first, part)| {
-            let counted = ByteCount(if part.is_exact { part.bytes } else { 0 });
-            let is_sealed = part.segment != self.writer.open_segment();
-            (part.extent(first), counted, is_sealed)
+            let mut extent = part.extent(first);
+            let (left, all) = (extent.end.0 - extent.first.0, part.end.0 - part.first.0);
+            extent.bytes.0 = (u128::from(part.bytes) * left as u128 / all.max(1) as u128) as u64;
+            RetainedExtent {
+                extent,
+                is_exact: part.is_exact && left == all,
+                is_sealed: part.segment != self.writer.open_segment(),
+            }
         })
     }
 

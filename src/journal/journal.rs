@@ -236,8 +236,8 @@ impl Journal {
     }
 
     /// Sets how much of the cache's budget the caller uses for buffers of its own.
-    pub fn lend_cache(&mut self, bytes: ByteCount) {
-        self.memory.lent = bytes.0;
+    pub fn charge_cache(&mut self, bytes: ByteCount) {
+        self.memory.charged = bytes.0;
     }
 
     /// Lets the cache grow to its limit with entries that no reader has requested yet.

@@ -16,8 +16,8 @@ pub(super) struct Memory {
     pub growth: Growth,
     /// The bytes of the cache's budget that held no records at the end of the last turn.
     pub borrowed: u64,
-    /// The bytes that the journal's owner uses of that budget: see `Journal::lend_cache`.
-    pub lent: u64,
+    /// The bytes that the journal's owner uses of that budget: see `Journal::charge_cache`.
+    pub charged: u64,
     /// Bytes evicted from the tail cache in the last turn, other than those of freed segments.
     evicted: u64,
     /// Segments below this one have no index in memory.
@@ -29,7 +29,7 @@ impl Memory {
         Self {
             growth,
             borrowed: 0,
-            lent: 0,
+            charged: 0,
             evicted: 0,
             indexed_from,
         }
@@ -45,7 +45,7 @@ impl Memory {
     #[inline(always)]
     pub fn shrink(&mut self, now: Now, sorter_bytes: u64, writer: &mut Writer, reads: &mut Reads) {
         let (cold_full, cold_reread) = reads.windows.take_demand();
-        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes + self.lent;
+        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes + self.charged;
         let demand = Demand {
             tail_evicted: self.evicted,
             tail_missed: std::mem::take(&mut reads.tail_missed),

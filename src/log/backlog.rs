@@ -7,7 +7,7 @@ use super::partitions::Partitions;
 use super::transactions::Transactions;
 use thalweg_base::WallMs;
 use thalweg_base::limits::{LAG_LEADING_ROWS_MAX, LAG_TRAILING_ROWS_MAX};
-use thalweg_journal::{EntryHead, Index, Journal, StreamId};
+use thalweg_journal::{EntryHead, Index, Journal, Slice, StreamId};
 use thalweg_wire::batch::BATCH_HEADER_BYTES;
 
 /// A request for the records of a partition from a committed offset on.
@@ -24,6 +24,7 @@ pub struct BacklogQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
     pub epoch: LeaderEpoch,
+    /// The log start offset, or -1 if it is unknown: see `LogStart`.
     pub log_start: Offset,
     /// The committed offset, but at least the log start offset and at most `end`.
     pub start: Offset,
@@ -92,7 +93,8 @@ impl Partitions {
     /// Answers a query without waiting. Parts of the index that it lacks are loaded for the next
     /// one. Returns `None` unless this replica leads the partition and knows its high watermark.
     ///
-    /// An answer holds until `Journal::changed_since` lists the stream, or its leader changes.
+    /// An answer holds until `Journal::changed_since` lists the stream, or its leader changes. If
+    /// it starts below the local start, the caller must add what the object store has.
     pub fn backlog(&self, journal: &mut Journal, query: BacklogQuery) -> Option<Backlog> {
         let partition = self.find(query.stream)?;
         self.check_complete(query.stream).ok()?;
@@ -100,8 +102,12 @@ impl Partitions {
         if partition.is_led_elsewhere(&self.led) || !knows_end {
             return None;
         }
-        let end = partition.high_watermark;
-        let start = query.offset.max(partition.log_start).min(end);
+        let (end, log_start) = (partition.high_watermark, self.tiered.log_start(partition));
+        if query.offset < partition.local_start && log_start.known().is_none() {
+            return None;
+        }
+        let start = query.offset.max(log_start.reported()).min(end);
+        let local = start.max(partition.local_start);
         let mut lookup = Lookup {
             journal,
             stream: query.stream,
@@ -112,14 +118,14 @@ impl Partitions {
         };
         let mut backlog = Backlog {
             epoch: partition.epoch,
-            log_start: partition.log_start,
+            log_start: log_start.reported(),
             start,
             end,
-            records_end: lookup.records_end(start, end),
+            records_end: lookup.records_end(local, end),
             oldest: None,
             held_by: None,
         };
-        if backlog.records_end != Some(start) {
+        if start == local && backlog.records_end != Some(start) {
             let (first, oldest) = lookup.first_batch(start, end);
             backlog.oldest = oldest;
             if first >= end {
@@ -134,6 +140,16 @@ impl Partitions {
             journal.note_change(query.stream);
         }
         Some(backlog)
+    }
+
+    /// Returns the end of the last of a partition's `entries` that has records, as in a `Backlog`.
+    pub fn records_end_in(&self, stream: StreamId, entries: &[Slice]) -> Option<Offset> {
+        let partition = self.find(stream)?;
+        let transactions = partition.transactions.as_deref();
+        let mut heads = entries.iter().map(|entry| &entry.head);
+        let last =
+            heads.rfind(|head| !has_no_records(head, transactions, partition.high_watermark));
+        last.map(|head| head.end().into())
     }
 }
 
@@ -190,24 +206,26 @@ impl Lookup<'_> {
         }
     }
 
-    /// Returns true for a transaction marker, for an aborted batch, which a `read_committed`
-    /// consumer need not commit, and for what compaction leaves of a removed batch. Damaged records
-    /// count as records, because a consumer does not get past them.
     fn has_no_records(&self, head: &EntryHead) -> bool {
-        let is_aborted = |producer| {
-            let (offset, until) = (head.first.into(), self.high_watermark);
-            (self.transactions).is_some_and(|it| it.is_aborted(producer, offset, until))
-        };
-        let batch = decode_note(&head.note, head.count, head.time_max);
-        let is_hidden = match (CopiedNote::decode(&head.note), batch.role) {
-            (Some(note), _) if note.role == CopiedRole::Transactional => is_aborted(note.producer),
-            (Some(note), _) => note.role != CopiedRole::Plain,
-            (None, Role::Marker { .. }) => true,
-            (None, Role::Transactional) => batch.claim.is_some_and(|it| is_aborted(it.id)),
-            (None, Role::Plain) => false,
-        };
-        !head.is_gap_marker() && (is_hidden || head.length as usize <= BATCH_HEADER_BYTES)
+        has_no_records(head, self.transactions, self.high_watermark)
     }
+}
+
+/// Returns true for a transaction marker, for an aborted batch, which a `read_committed`
+/// consumer need not commit, and for what compaction leaves of a removed batch. Damaged records
+/// count as records, because a consumer does not get past them.
+fn has_no_records(head: &EntryHead, transactions: Option<&Transactions>, until: Offset) -> bool {
+    let is_aborted =
+        |producer| transactions.is_some_and(|it| it.is_aborted(producer, head.first.into(), until));
+    let batch = decode_note(&head.note, head.count, head.time_max);
+    let is_hidden = match (CopiedNote::decode(&head.note), batch.role) {
+        (Some(note), _) if note.role == CopiedRole::Transactional => is_aborted(note.producer),
+        (Some(note), _) => note.role != CopiedRole::Plain,
+        (None, Role::Marker { .. }) => true,
+        (None, Role::Transactional) => batch.claim.is_some_and(|it| is_aborted(it.id)),
+        (None, Role::Plain) => false,
+    };
+    !head.is_gap_marker() && (is_hidden || head.length as usize <= BATCH_HEADER_BYTES)
 }
 
 #[cfg(test)]

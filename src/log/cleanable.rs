@@ -200,7 +200,10 @@ impl Partitions {
         cleanable: &Cleanable,
         time: RetentionTime,
     ) -> bool {
-        let (config, oldest) = (&partition.config, cleanable.oldest.max(partition.log_start));
+        let (config, oldest) = (
+            &partition.config,
+            cleanable.oldest.max(partition.local_start),
+        );
         let is_dirty = cleanable.ratio(cleanable.dirty) > u64::from(config.min_dirty_ppm);
         let is_late = || {
             let lag = config.max_compaction_lag_ms;
@@ -271,7 +274,7 @@ impl Partitions {
         let aborted = partition.transactions.iter().flat_map(|it| &it.aborted);
         let task = Task {
             stream,
-            from: compacted.until.max(partition.log_start),
+            from: compacted.until.max(partition.local_start),
             until: cleanable.until,
             room: capacity,
             now_ms: horizon.at.0,

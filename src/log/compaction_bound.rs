@@ -21,7 +21,7 @@ impl Partitions {
         // Under an older leader, a log that is fetched again would be set aside as a whole.
         let may_fetch = !self.has_older_nodes || compacted.is_some_and(|it| it.refill.is_copying);
         let must_fetch = may_fetch && self.has_missed_election(partition);
-        let may_have_holes = compacted.is_some() || former > Some(&partition.log_start);
+        let may_have_holes = compacted.is_some() || former > Some(&partition.local_start);
         may_have_holes.then(|| partition.end.plus(must_fetch.into()))
     }
 
@@ -60,7 +60,7 @@ impl Partitions {
         } else {
             partition.end
         };
-        if self.damage.is_tracked && bound > partition.log_start {
+        if self.damage.is_tracked && bound > partition.local_start {
             self.damage.formerly_compacted.insert(stream, bound);
         }
     }

@@ -312,13 +312,17 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key("local.retention.bytes", Long, "-2")
         .at_least(-2)
         .broker_name("log.local.retention.bytes")
-        .without_effect()
-        .doc("Bytes that stay local with tiered storage; -2: as retention.bytes."),
+        .doc(
+            "The bytes that a partition of a tiered topic keeps on disk. Older records move to the \
+             object store, in whole objects. -2: as retention.bytes.",
+        ),
     key("local.retention.ms", Long, "-2")
         .at_least(-2)
         .broker_name("log.local.retention.ms")
-        .without_effect()
-        .doc("How long records stay local with tiered storage; -2: as retention.ms."),
+        .doc(
+            "The age at which the records of a tiered topic move to the object store. -2: as \
+             retention.ms, or, unlike in Kafka, one hour if local.retention.bytes is -2 too.",
+        ),
     key("max.compaction.lag.ms", Long, LONG_MAX)
         .at_least(1)
         .broker_name("log.cleaner.max.compaction.lag.ms")
@@ -384,20 +388,20 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .at_least(-1)
         .broker_name("log.remote.copy.lag.bytes")
         .without_effect()
-        .doc("Bytes behind a segment before tiered storage copies it."),
+        .doc("Bytes behind a segment before Kafka uploads it. Here local retention decides."),
     key("remote.copy.lag.ms", Long, "0")
         .at_least(-1)
         .broker_name("log.remote.copy.lag.ms")
         .without_effect()
-        .doc("How old a segment is before tiered storage copies it."),
+        .doc("The age at which Kafka uploads a segment. Here local retention decides."),
     key("remote.log.copy.disable", Boolean, "false")
-        .without_effect()
-        .doc("Stops tiered storage from copying."),
+        .doc("Stops the moves of a tiered topic. Its remote records stay until they expire."),
     key("remote.log.delete.on.disable", Boolean, "false")
-        .without_effect()
-        .doc("Deletes tiered data when tiered storage is disabled."),
-    key("remote.storage.enable", Boolean, "false")
-        .doc("Tiered storage, which this broker does not have: only 'false' is possible."),
+        .doc("Allows tiered storage to be disabled, which deletes the topic's remote records."),
+    key("remote.storage.enable", Boolean, "false").doc(
+        "Moves old records to the object store of remote.log.storage.url. Not for compacted or \
+         internal topics.",
+    ),
     key("retention.bytes", Long, "-1")
         .bounds(Between(i64::MIN, i64::MAX))
         .broker_name("log.retention.bytes")
@@ -420,7 +424,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .broker_name("log.segment.bytes")
         .doc(
             "Records of a compacted topic become eligible for compaction once a partition has this \
-             many bytes of them, or as segment.ms says.",
+             many bytes of them, or as segment.ms says. An object of a tiered topic has at most \
+             this size, or 16 MiB.",
         ),
     key("segment.index.bytes", Int, "10485760")
         .at_least(4)
@@ -437,7 +442,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .broker_name("log.roll.ms")
         .doc(
             "Records of a compacted topic become eligible for compaction after this time, after \
-             segment.bytes, or when the journal segment is full.",
+             segment.bytes, or when the journal segment is full. A tiered topic waits at most this \
+             long for a full object.",
         ),
     key("unclean.leader.election.enable", Boolean, "false")
         .broker_name("unclean.leader.election.enable")

@@ -299,7 +299,7 @@ impl Partitions {
         let (slot_of, slots, damage) = (&self.slot_of, &self.slots, &mut self.damage);
         let find = |stream: &StreamId| slots[*slot_of.get(stream)? as usize].as_ref();
         damage.ranges.retain(|(stream, _), range| {
-            find(stream).is_some_and(|it| it.log_start < range.end && range.first < it.end)
+            find(stream).is_some_and(|it| it.local_start < range.end && range.first < it.end)
         });
         (damage.lacking).retain(|(range, _)| damage.ranges.contains_key(range));
         damage.lost_tails.retain(|stream, _| find(stream).is_some());
@@ -337,12 +337,12 @@ impl Partitions {
         let partition = self.find(stream)?;
         let ranges = || {
             let all = self.damage.ranges_of(stream);
-            all.filter(|it| it.end > partition.log_start)
+            all.filter(|it| it.end > partition.local_start)
         };
         let is_due = |range: &&DamagedRange| range.retry_at <= now;
         let resync = ranges().find(|it| it.is_intact());
         let due = resync.or_else(|| ranges().find(is_due)).filter(is_due)?;
-        Some(due.first.max(partition.log_start))
+        Some(due.first.max(partition.local_start))
     }
 
     /// Returns whether the partition has damage that another replica may still repair.
@@ -359,7 +359,7 @@ impl Partitions {
             .ends_at_start
             .get(&stream)
             .zip(self.find(stream));
-        known.is_some_and(|(end, partition)| partition.log_start < *end)
+        known.is_some_and(|(end, partition)| partition.local_start < *end)
     }
 
     /// Records that `node` has no copy of the damaged range that begins at `first`.
@@ -543,7 +543,7 @@ impl Partitions {
     /// Returns where the stored records end, if the partition has a lost tail.
     pub fn lost_tail(&self, stream: StreamId) -> Option<Offset> {
         let from = *self.damage.lost_tails.get(&stream)?;
-        Some(from.max(self.find(stream)?.log_start))
+        Some(from.max(self.find(stream)?.local_start))
     }
 
     /// Truncates the lost tails of a replica set that another node leads; catch-up restores them.

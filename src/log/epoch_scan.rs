@@ -22,10 +22,10 @@ impl Partitions {
     /// false if none is missing or the rows cannot be read.
     pub fn restore_epochs(&mut self, stream: StreamId) -> bool {
         let partition = self.find(stream);
-        let Some(partition) = partition.filter(|it| it.epochs_known_from() > it.log_start) else {
+        let Some(partition) = partition.filter(|it| it.epochs_known_from() > it.local_start) else {
             return false;
         };
-        let (found, next) = (Epochs::default(), partition.log_start);
+        let (found, next) = (Epochs::default(), partition.local_start);
         let scan = self.damage.epoch_scans.entry(stream);
         let scan = scan.or_insert(EpochScan::Reading { found, next });
         matches!(scan, EpochScan::Reading { .. })
@@ -40,7 +40,10 @@ impl Partitions {
                 EpochScan::Failed => None,
             })?;
             let partition = self.find(stream)?;
-            let (from, until) = (next.max(partition.log_start), partition.epochs_known_from());
+            let (from, until) = (
+                next.max(partition.local_start),
+                partition.epochs_known_from(),
+            );
             if from < until {
                 return Some((stream, from, until));
             }
@@ -51,7 +54,7 @@ impl Partitions {
 
     /// Advances a scan by the result of the read that `rows_to_scan` asked for.
     pub fn scan_rows(&mut self, stream: StreamId, rows: Result<Vec<Slice>, JournalError>) {
-        let start = self.find(stream).map_or(Offset(0), |it| it.log_start);
+        let start = self.find(stream).map_or(Offset(0), |it| it.local_start);
         let Some(scan) = self.damage.epoch_scans.get_mut(&stream) else {
             return;
         };
@@ -87,7 +90,7 @@ impl Partitions {
         for known in partition.epochs.iter() {
             found.note(known.epoch, known.start);
         }
-        found.trim(partition.log_start);
+        found.trim(partition.local_start);
         partition.epochs = found;
     }
 }

@@ -78,6 +78,12 @@ pub enum LogError {
     CoordinatorFenced { current: i32, found: i32 },
     /// The offset is below the log start or beyond the visible end (OFFSET_OUT_OF_RANGE).
     OffsetOutOfRange { start: Offset, end: Offset },
+    /// The offset of a tiered partition is below its local start, or the answer depends on a log
+    /// start offset that is not known yet. The object store has the answer. A client that cannot
+    /// wait for it gets OFFSET_NOT_AVAILABLE.
+    Remote,
+    /// The object store has lost the records of `first..end` (CORRUPT_MESSAGE).
+    RemoteMissing { first: Offset, end: Offset },
     /// A new leader's high watermark may still be behind the previous leader's
     /// (OFFSET_NOT_AVAILABLE).
     EndNotKnown,

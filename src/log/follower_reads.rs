@@ -59,7 +59,7 @@ impl Partitions {
         };
         partition.check_epoch(params.leader_epoch)?;
         let ends = self.readable.get(&set).ok_or(LogError::NotLeader)?;
-        if params.from < partition.log_start || self.has_repairable_damage(stream) {
+        if params.from < partition.local_start || self.has_repairable_damage(stream) {
             return Err(LogError::NotLeader);
         }
         if params.from > partition.end {

@@ -54,6 +54,9 @@ impl Partitions {
         if let Some(partition) = self.find_mut(stream) {
             partition.copy = state;
         }
+        if state == CopyState::Frozen {
+            self.tiered.end_leadership(stream);
+        }
     }
 
     /// Returns true if the entries that were copied so far are still the partition's, and none is
@@ -149,7 +152,7 @@ impl Partitions {
     ) -> Result<(), LogError> {
         let mut complete = state.partition.clone();
         let (stream, end) = (complete.stream, complete.end);
-        self.trim_future(journal, stream, complete.log_start)?;
+        self.trim_future(journal, stream, complete.local_start)?;
         if self.find(stream).is_none_or(|it| it.end != end) || !self.is_intact(stream) {
             return Err(LogError::UnknownPartition);
         }

@@ -92,14 +92,14 @@ impl Partition {
         let epochs = (self.epochs).newest_below(end.unwrap_or(Offset(i64::MAX)), count);
         History {
             stream: self.stream,
-            start: self.log_start,
-            end: end.map_or(self.end, |end| end.clamp(self.log_start, self.end)),
+            start: self.local_start,
+            end: end.map_or(self.end, |end| end.clamp(self.local_start, self.end)),
             epochs: epochs.iter().map(|it| (it.epoch, it.start)).collect(),
         }
     }
 
     fn overlap(&self, other: &History) -> Overlap {
-        let start = self.log_start.max(other.start);
+        let start = self.local_start.max(other.start);
         let local_end = |epoch| Some(self.epochs.find(epoch)?.1.unwrap_or(self.end));
         if let Some(end) = other.last_shared_end(local_end) {
             return match end >= start {
@@ -213,7 +213,7 @@ mod tests {
             }
 
             let (found, end) = (leader.overlap(&reported), Offset(common.len() as i64));
-            let has_common = end > leader.log_start.max(follower.log_start);
+            let has_common = end > leader.local_start.max(follower.local_start);
             let is_right =
                 found == Overlap::Until(end) || !has_common && found == Overlap::Disjoint;
             assert!(is_right, "seed {seed}: {found:?}, not {end:?}");

@@ -13,6 +13,7 @@
 //! are in `replicated`, and `removal` decides on every truncation of records. For compaction,
 //! `compaction` has the rules, `compactor` runs them, and `cleanable` picks the partition. `damage`
 //! tracks records that the disk has lost, and `mirror` appends the batches of another cluster.
+//! `tiered` has what tiered storage needs of the log.
 
 pub mod partitions;
 
@@ -48,6 +49,7 @@ pub mod read;
 pub mod retention;
 mod retention_arrivals;
 pub mod retention_clock;
+mod tiered;
 
 mod damage;
 mod rebuild;
@@ -119,6 +121,7 @@ pub use set_aside::{CopyFacts, CopyId, SET_ASIDE_READ};
 pub use settled::{Decided, Settled};
 pub use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 pub use tier_config::{REMOTE_STORAGE_ENABLE, TIER_ID, TierConfig, TierId};
+pub use tiered::{Leadership, LogStart, RetentionCheck};
 pub use transactions::Aborted;
 
 #[cfg(test)]

@@ -46,6 +46,22 @@ impl OffsetSearch {
         self.current
     }
 
+    /// Leaves the offsets below `first` out of the current range, because none of them matches.
+    pub fn skip_to(&mut self, first: Offset) {
+        self.current.log_start = first;
+    }
+
+    /// Divides the current range of a search for the largest timestamp. The offsets from `at` on
+    /// are searched later.
+    pub fn split_at(&mut self, at: Offset) {
+        assert!(self.current.time.is_none(), "the first match would be lost");
+        self.pending.push(SearchPlan {
+            log_start: at,
+            ..self.current
+        });
+        self.current.until = at;
+    }
+
     /// Processes the result of the last `RecordSearch::step`. Returns the final result, or `None`
     /// if there is another `plan`.
     pub fn advance(&mut self, batch: &RecordSearch, found: OffsetFound) -> Option<OffsetFound> {

@@ -29,11 +29,11 @@ const NO_SET: u32 = u32::MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     pub stream: StreamId,
-    /// The log start offset.
-    pub log_start: Offset,
+    /// The first offset in the journal. Unless the partition is tiered, it is the log start offset.
+    pub local_start: Offset,
     /// The log end offset: the next offset to assign.
     pub end: Offset,
-    /// The end of the records visible to consumers. `log_start <= high_watermark <= end`.
+    /// The end of the records visible to consumers. `local_start <= high_watermark <= end`.
     pub high_watermark: Offset,
     /// The epoch that new batches are written in.
     pub epoch: LeaderEpoch,
@@ -90,7 +90,7 @@ impl Partition {
     pub fn new(stream: StreamId, epoch: LeaderEpoch, config: Arc<TopicConfig>) -> Self {
         Self {
             stream,
-            log_start: Offset(0),
+            local_start: Offset(0),
             end: Offset(0),
             high_watermark: Offset(0),
             epoch,
@@ -236,7 +236,7 @@ impl Partition {
             return self.high_watermark;
         };
         let end = transactions.last_stable_offset(self.high_watermark);
-        end.max(self.log_start)
+        end.max(self.local_start)
     }
 
     /// Returns how long a batch may stay unflushed (`TopicConfig::flush_within`). A replicated
@@ -353,13 +353,13 @@ impl Partition {
         self.trim(start);
     }
 
-    /// Advances the log start offset to `start`.
+    /// Advances the local start to `start`.
     pub fn trim(&mut self, start: Offset) {
-        if start <= self.log_start {
+        if start <= self.local_start {
             return;
         }
         assert!(start <= self.end, "trimmed beyond the end: {start:?}");
-        self.log_start = start;
+        self.local_start = start;
         self.high_watermark = self.high_watermark.max(start);
         self.epochs.trim(start);
         if let Some(transactions) = &mut self.transactions {

@@ -25,6 +25,7 @@ use super::retention::Selected;
 use super::set_aside::SetAside;
 use super::settled::Settled;
 use super::streams::StreamMap;
+use super::tiered::Tiered;
 use super::waiters::Waiters;
 use super::watches::Watches;
 use thalweg_base::{ByteCount, ChunkedVec, Now, Span, Ticks, WallMs};
@@ -67,6 +68,7 @@ pub struct Appended {
     /// The largest timestamp that the producer set, or -1 if there is none or the batch is a
     /// duplicate.
     pub record_time: i64,
+    /// The log start offset, or -1 if it is unknown: see `LogStart`.
     pub log_start: Offset,
     /// Whether the batch is an idempotent producer's retry of one already in the log.
     pub duplicate: bool,
@@ -78,6 +80,7 @@ pub struct Appended {
 /// A partition summary for DescribeLogDirs, metrics and the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionFacts {
+    /// The local start. Clients are told `Partitions::log_start`.
     pub log_start: Offset,
     pub high_watermark: Offset,
     /// The last stable offset (LSO), below which no transaction is open.
@@ -110,6 +113,7 @@ pub struct Partitions {
     pub(super) former: FormerReplicas,
     pub(super) unclean: UncleanElections,
     pub(super) set_aside: SetAside,
+    pub(super) tiered: Tiered,
     /// The default configuration for recovered partitions whose topic is not known yet.
     pub(super) unconfigured: Arc<TopicConfig>,
     /// The number of producers tracked across all partitions, for the per-shard limit.
@@ -180,6 +184,7 @@ impl Partitions {
             former: FormerReplicas::default(),
             unclean: UncleanElections::default(),
             set_aside: SetAside::default(),
+            tiered: Tiered::default(),
             unconfigured: Arc::new(TopicConfig::default()),
             producer_count: ProducerCount::default(),
             producer_clock: ProducerClock::started(now),
@@ -314,7 +319,7 @@ impl Partitions {
             base_offset,
             log_append_time: stamped.append_time(),
             record_time: stamped.record_time(),
-            log_start: partition.log_start,
+            log_start: self.tiered.log_start(partition).reported(),
             duplicate: false,
             settled: false,
         }))
@@ -378,7 +383,7 @@ impl Partitions {
             base_offset: kept.base_offset,
             log_append_time: kept.append_time,
             record_time: -1,
-            log_start: partition.log_start,
+            log_start: self.tiered.log_start(partition).reported(),
             duplicate: true,
             settled,
         })
@@ -452,8 +457,8 @@ impl Partitions {
     }
 
     /// Handles DeleteRecords: deletes everything below `before`, or below the high watermark for
-    /// `None`. Returns the new log start offset, which is durable once `settle` returns the token,
-    /// unless `Deleted::settled` is set.
+    /// `None`. Returns the new local start, which is durable once `settle` returns the token,
+    /// unless `Deleted::settled` is set. A tiered partition needs a start marker first.
     pub fn delete_records(
         &mut self,
         journal: &mut Journal,
@@ -466,7 +471,7 @@ impl Partitions {
         if self.damage.refuses_writes(partition, &self.led) {
             return Err(LogError::NotLeader);
         }
-        let (start, end) = (partition.log_start, partition.high_watermark);
+        let (start, end) = (partition.local_start, partition.high_watermark);
         let before = before.unwrap_or(end);
         if before.0 < 0 || before > end {
             return Err(LogError::OffsetOutOfRange { start, end });
@@ -500,7 +505,7 @@ impl Partitions {
     pub fn facts(&self, journal: &Journal, stream: StreamId) -> Option<PartitionFacts> {
         let partition = self.find(stream)?;
         Some(PartitionFacts {
-            log_start: partition.log_start,
+            log_start: partition.local_start,
             high_watermark: partition.high_watermark,
             stable_end: partition.last_stable_offset(),
             end: partition.end,

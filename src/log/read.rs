@@ -41,6 +41,7 @@ pub struct ReadPlan {
     /// The high watermark. Like `last_stable`, it is -1 while a new leader does not know it.
     pub high_watermark: Offset,
     pub last_stable: Offset,
+    /// The log start offset, or -1 if it is unknown: see `LogStart`.
     pub log_start: Offset,
     pub leader_epoch: LeaderEpoch,
     pub isolation: Isolation,
@@ -80,9 +81,10 @@ pub enum OffsetSpec {
     MaxTimestamp,
     /// The local log start offset (-4, KIP-405).
     EarliestLocal,
-    /// The last tiered offset (-5, KIP-1005) or the first one pending upload (-6). Neither exists,
-    /// since there is no tiered storage.
+    /// The last offset in the object store (-5, KIP-1005).
     LatestTiered,
+    /// The first offset of a tiered partition that is not in the object store (-6, KIP-1023).
+    EarliestPendingUpload,
     /// The first record at or after this time in milliseconds.
     Time(i64),
 }
@@ -95,7 +97,8 @@ impl OffsetSpec {
             -2 => Some(Self::Earliest),
             -3 => Some(Self::MaxTimestamp),
             -4 => Some(Self::EarliestLocal),
-            -5 | -6 => Some(Self::LatestTiered),
+            -5 => Some(Self::LatestTiered),
+            -6 => Some(Self::EarliestPendingUpload),
             time if time >= 0 => Some(Self::Time(time)),
             _ => None,
         }
@@ -301,32 +304,58 @@ impl RecordSearch {
 
 impl Partitions {
     /// Plans one partition's read for a Fetch. Fails with `UnknownPartition`, `FencedLeaderEpoch`,
-    /// `UnknownLeaderEpoch`, `NotLeader` or `OffsetOutOfRange`.
+    /// `UnknownLeaderEpoch`, `NotLeader`, `OffsetOutOfRange` or `Remote`.
     pub fn plan_read(&self, stream: StreamId, params: &FetchParams) -> Result<ReadPlan, LogError> {
         let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         partition.check_epoch(params.leader_epoch)?;
         self.check_complete(stream)?;
-        let (start, end) = (partition.log_start, partition.high_watermark);
         // As in Kafka, an offset between the high watermark and the log end is not an error: the
         // records will become visible, so the fetch waits.
-        if params.from < start || params.from > partition.end {
-            return Err(LogError::OffsetOutOfRange { start, end });
+        if params.from < partition.local_start || params.from > partition.end {
+            return Err(self.why_not_local(partition, params.from));
         }
+        Ok(self.read_plan(partition, params))
+    }
+
+    /// Plans the read for which `plan_read` has just returned `Remote`.
+    pub fn plan_remote_read(
+        &self,
+        stream: StreamId,
+        params: &FetchParams,
+    ) -> Result<ReadPlan, LogError> {
+        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
+        Ok(self.read_plan(partition, params))
+    }
+
+    #[cold]
+    fn why_not_local(&self, partition: &Partition, from: Offset) -> LogError {
+        let start = self.tiered.log_start(partition);
+        if (start.known().unwrap_or(Offset(0))..partition.local_start).contains(&from) {
+            return LogError::Remote;
+        }
+        LogError::OffsetOutOfRange {
+            start: start.reported(),
+            end: partition.high_watermark,
+        }
+    }
+
+    #[inline(always)]
+    fn read_plan(&self, partition: &Partition, params: &FetchParams) -> ReadPlan {
         // An earlier leader or process may have reported a higher high watermark (KIP-207).
         let is_known = partition.set().is_none() || partition.knows_high_watermark();
         let reported = |offset| if is_known { offset } else { Offset(-1) };
-        Ok(ReadPlan {
-            stream,
+        ReadPlan {
+            stream: partition.stream,
             from: params.from,
             until: visible_end(partition, params.isolation),
-            high_watermark: reported(end),
+            high_watermark: reported(partition.high_watermark),
             last_stable: reported(visible_end(partition, Isolation::ReadCommitted)),
-            log_start: start,
+            log_start: self.tiered.log_start(partition).reported(),
             leader_epoch: partition.epoch,
             isolation: params.isolation,
             bytes_max: params.bytes_max,
             first_whole: params.first_whole,
-        })
+        }
     }
 
     /// Returns the aborted transactions that overlap the fetched records up to `until`.
@@ -352,7 +381,8 @@ impl Partitions {
         (below(end) - below(plan.from), end)
     }
 
-    /// Plans ListOffsets for one partition.
+    /// Plans ListOffsets for one partition. A search of a tiered one may begin below its local
+    /// start. Fails with `Remote` if the answer needs a log start offset that is not known yet.
     pub fn plan_offset(
         &self,
         stream: StreamId,
@@ -360,47 +390,32 @@ impl Partitions {
         isolation: Isolation,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetPlan, LogError> {
+        let partition = self.find_checked(stream, leader_epoch)?;
+        partition.plan_offset(spec, isolation, self.tiered.log_start(partition).known())
+    }
+
+    /// Like `plan_offset`, for the records in this replica's journal alone.
+    pub fn plan_local_offset(
+        &self,
+        stream: StreamId,
+        spec: OffsetSpec,
+        isolation: Isolation,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<OffsetPlan, LogError> {
+        let partition = self.find_checked(stream, leader_epoch)?;
+        partition.plan_offset(spec, isolation, Some(partition.local_start))
+    }
+
+    /// Finds a complete partition whose leader epoch is the one that the client expects.
+    fn find_checked(
+        &self,
+        stream: StreamId,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<&Partition, LogError> {
         let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         partition.check_epoch(leader_epoch)?;
         self.check_complete(stream)?;
-        let known = |offset: Offset, epoch: LeaderEpoch| {
-            OffsetPlan::Known(OffsetFound {
-                offset: offset.0,
-                time: -1,
-                leader_epoch: epoch.0,
-            })
-        };
-        let needs_start_only = matches!(
-            spec,
-            OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered
-        );
-        // Reporting a lower end offset than before would rewind consumers.
-        if !needs_start_only && !partition.knows_high_watermark() {
-            return Err(LogError::EndNotKnown);
-        }
-        let until = visible_end(partition, isolation);
-        let start = partition.log_start;
-        let search = |time| {
-            if start < until {
-                OffsetPlan::Search(SearchPlan {
-                    stream,
-                    log_start: start,
-                    until,
-                    time,
-                })
-            } else {
-                OffsetPlan::Known(OffsetFound::NONE)
-            }
-        };
-        Ok(match spec {
-            OffsetSpec::Latest => known(until, partition.epoch),
-            OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
-                known(start, partition.epochs.at(start).unwrap_or(partition.epoch))
-            }
-            OffsetSpec::LatestTiered => OffsetPlan::Known(OffsetFound::NONE),
-            OffsetSpec::MaxTimestamp => search(None),
-            OffsetSpec::Time(time) => search(Some(time)),
-        })
+        Ok(partition)
     }
 
     /// Handles OffsetForLeaderEpoch: returns the largest epoch not above `epoch` and its end
@@ -411,9 +426,7 @@ impl Partitions {
         current: Option<LeaderEpoch>,
         epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), LogError> {
-        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
-        partition.check_epoch(current)?;
-        self.check_complete(stream)?;
+        let partition = self.find_checked(stream, current)?;
         // Use the high watermark rather than the log end, since the response concerns records that
         // clients have seen. Include all earlier epochs, because a new leader's high watermark may
         // lag, and consumers would mistake a lower end for truncation.
@@ -429,6 +442,56 @@ impl Partitions {
             found => found,
         };
         Ok(found.unwrap_or((LeaderEpoch(-1), Offset(-1))))
+    }
+}
+
+impl Partition {
+    fn plan_offset(
+        &self,
+        spec: OffsetSpec,
+        isolation: Isolation,
+        log_start: Option<Offset>,
+    ) -> Result<OffsetPlan, LogError> {
+        let known = |offset: Offset, epoch: LeaderEpoch| {
+            OffsetPlan::Known(OffsetFound {
+                offset: offset.0,
+                time: -1,
+                leader_epoch: epoch.0,
+            })
+        };
+        // The history of leader epochs begins at the local start.
+        let at = |offset: Offset| match offset < self.local_start {
+            true => known(offset, LeaderEpoch(-1)),
+            false => known(offset, self.epochs.at(offset).unwrap_or(self.epoch)),
+        };
+        let none = OffsetPlan::Known(OffsetFound::NONE);
+        let start = log_start.ok_or(LogError::Remote);
+        // Reporting a lower end offset than before would rewind consumers.
+        let end = match self.knows_high_watermark() {
+            true => Ok(visible_end(self, isolation)),
+            false => Err(LogError::EndNotKnown),
+        };
+        let search = |time| {
+            let (until, log_start) = (end?, start?);
+            let plan = OffsetPlan::Search(SearchPlan {
+                stream: self.stream,
+                log_start,
+                until,
+                time,
+            });
+            Ok(if log_start < until { plan } else { none })
+        };
+        match spec {
+            OffsetSpec::Latest => Ok(known(end?, self.epoch)),
+            OffsetSpec::Earliest => start.map(at),
+            OffsetSpec::EarliestLocal => Ok(at(self.local_start)),
+            OffsetSpec::LatestTiered if start? == self.local_start => Ok(none),
+            OffsetSpec::LatestTiered => Ok(at(Offset(self.local_start.0 - 1))),
+            OffsetSpec::EarliestPendingUpload if self.tier_id().is_none() => Ok(none),
+            OffsetSpec::EarliestPendingUpload => Ok(at(self.local_start)),
+            OffsetSpec::MaxTimestamp => search(None),
+            OffsetSpec::Time(time) => search(Some(time)),
+        }
     }
 }
 

@@ -48,7 +48,7 @@ impl Partitions {
             return;
         };
         let mut state = Box::new(partition.clone());
-        (state.end, state.log_start) = (from, partition.log_start.min(from));
+        (state.end, state.local_start) = (from, partition.local_start.min(from));
         state.epochs.truncate(from);
         self.damage.rebuilds.insert(stream, state);
     }
@@ -61,7 +61,7 @@ impl Partitions {
         stream: StreamId,
     ) -> Option<(Offset, Offset)> {
         let partition = self.find(stream)?;
-        let (start, end) = (partition.log_start, partition.end);
+        let (start, end) = (partition.local_start, partition.end);
         loop {
             let state = self.damage.rebuilds.get_mut(&stream)?;
             state.start_at(start);
@@ -107,7 +107,7 @@ impl Partitions {
             state.end >= partition.end,
             "a rebuild ends early: {state:?} {partition:?}"
         );
-        state.trim(partition.log_start);
+        state.trim(partition.local_start);
         let producers = partition.producers.len();
         partition.epochs = state.epochs;
         partition.producers = state.producers;

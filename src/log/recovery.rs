@@ -28,7 +28,7 @@ impl Replay for Partitions {
         let mut count = self.producer_count;
         let partition = self.found_at_recovery(stream);
         let before = partition.producers.len();
-        partition.log_start = first.into();
+        partition.local_start = first.into();
         partition.end = end.into();
         partition.high_watermark = end.into();
         partition.epoch = state.epochs.latest().unwrap_or(partition.epoch);
@@ -180,7 +180,7 @@ impl Partition {
         }
         self.on_records_changed();
         self.end = end;
-        self.log_start = self.log_start.min(end);
+        self.local_start = self.local_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.recovered_end = self.recovered_end.min(end);
         self.arrivals.truncate(end);

@@ -105,7 +105,7 @@ impl Partitions {
             let partition = slot.and_then(|slot| self.slots[*slot as usize].as_ref());
             let source = &mut compacted.refill.source;
             match partition.filter(|it| it.set() == Some(set)) {
-                Some(it) if it.log_start == it.end => *source = Some((leader, start)),
+                Some(it) if it.local_start == it.end => *source = Some((leader, start)),
                 Some(_) => _ = source.take_if(|(node, _)| *node != leader),
                 None => {}
             }

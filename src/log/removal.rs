@@ -121,7 +121,7 @@ impl Partitions {
         if !self.unclean.epochs.contains_key(&set) {
             return self.note_reconciled(set, epoch);
         }
-        let has_missed = |it: &&Partition| it.log_start < it.end && self.has_missed_election(it);
+        let has_missed = |it: &&Partition| it.local_start < it.end && self.has_missed_election(it);
         let streams = Vec::from_iter(self.members(set).filter(has_missed).map(|it| it.stream));
         self.note_reconciled(set, epoch);
         for stream in streams {
@@ -166,18 +166,19 @@ impl Partitions {
         // The leader has deleted the records below its log start offset by retention. After an
         // unclean election, those may have been other records than this replica's.
         let expired = if is_clean { start } else { Offset(0) };
-        let from = common_end.max(expired).max(partition.log_start);
+        let from = common_end.max(expired).max(partition.local_start);
         let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
         // An older leader does not say which records of a compacted log it has.
-        let is_refill =
-            self.has_older_nodes && end <= partition.log_start && partition.config.cleanup.compact;
+        let is_refill = self.has_older_nodes
+            && end <= partition.local_start
+            && partition.config.cleanup.compact;
         let is_proven = is_clean
             && (from >= partition.high_watermark || is_refill)
             && unproven.is_none_or(|streams| !streams.contains(&stream));
         self.check_removal(stream, from, is_proven)?;
         self.truncated += self.truncate_records(journal, slot, (start, end))?;
         let partition = partition_at(&mut self.slots, slot);
-        if start > partition.log_start {
+        if start > partition.local_start {
             journal.trim(stream, start.into())?;
             self.start_at(slot, start);
         }
@@ -196,7 +197,7 @@ impl Partitions {
     ) -> Result<(), LogError> {
         let slot = self.followed_slot(stream)?;
         let partition = partition_at(&mut self.slots, slot);
-        let from = partition.log_start;
+        let from = partition.local_start;
         let is_proven = match others {
             OtherReplicas::Offline if from < partition.end && !self.set_aside.has_job(stream) => {
                 return Err(LogError::RemovalUnproven);
@@ -261,7 +262,7 @@ impl Partitions {
             journal.trim(StreamId::COMMITTED, last)?;
         }
         // Two steps, because the journal truncates only an empty stream below its start.
-        for end in [end.max(partition.log_start), end] {
+        for end in [end.max(partition.local_start), end] {
             journal.truncate(stream, end.into())?;
             self.truncate_state(slot, end);
         }

@@ -55,8 +55,8 @@ impl Partitions {
         let end = partition.end;
         partition.recovered_end = lost_from.unwrap_or(end);
         let saved = saved.unwrap_or(Offset(0)).min(partition.recovered_end);
-        partition.high_watermark = saved.max(partition.log_start);
-        if end > partition.log_start {
+        partition.high_watermark = saved.max(partition.local_start);
+        if end > partition.local_start {
             // A placeholder group until the set has a leader.
             let pending = pending(Sequence(u64::MAX), stream, end, 0);
             self.pending.push_to_set(set, pending);
@@ -260,7 +260,7 @@ impl Partitions {
                 Followed::Known
             });
         }
-        if first < partition.log_start && partition.log_start == partition.end {
+        if first < partition.local_start && partition.local_start == partition.end {
             // The leader's log starts inside this batch. `follow_start` will set the exact offset.
             journal.truncate(entry.stream, entry.first)?;
             self.truncate_state(slot, first);
@@ -333,7 +333,7 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         // Records not yet replicated will arrive already trimmed, or be reconciled again.
         let start = start.min(partition.end);
-        if start > partition.log_start {
+        if start > partition.local_start {
             journal.trim(stream, start.into())?;
             partition.trim(start);
             self.watches.changed(stream);

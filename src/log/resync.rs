@@ -71,7 +71,7 @@ impl Partitions {
         let Some((partition, compacted)) = self.find(stream).zip(compacted) else {
             return false;
         };
-        let (start, end) = (partition.log_start, partition.end);
+        let (start, end) = (partition.local_start, partition.end);
         let ours = self.compaction_state(journal, stream, &[]);
         // The checkpoints of an incomplete partition cannot store the flag.
         let is_mixed =

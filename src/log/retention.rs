@@ -5,6 +5,7 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 pub use super::retention_clock::{RetentionClock, RetentionTime};
+use super::tiered::RetentionCheck;
 use thalweg_base::{Span, Ticks, WallMs};
 use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
@@ -15,11 +16,37 @@ pub(super) struct Selected {
     stream: StreamId,
     epoch: LeaderEpoch,
     time: RetentionTime,
-    log_start: Offset,
+    local_start: Offset,
     high_watermark: Offset,
     /// The offset below which records are past their grace period, and can expire by time.
     settled: Offset,
     bytes: u64,
+}
+
+impl Selected {
+    /// Returns the bytes of the partition that may have been appended since the selection.
+    fn added_bytes(&self, partition: &Partition, journal: &Journal) -> u64 {
+        let bytes = journal.stream_bytes(self.stream).0;
+        // After a deletion since the selection, any of the bytes may be new.
+        if partition.local_start == self.local_start {
+            bytes.saturating_sub(self.bytes)
+        } else {
+            bytes
+        }
+    }
+
+    fn check_of(&self, partition: &Partition, journal: &Journal) -> RetentionCheck {
+        let high_watermark = partition.high_watermark.min(self.high_watermark);
+        RetentionCheck {
+            stream: self.stream,
+            config: partition.config.clone(),
+            now: self.time.at,
+            high_watermark,
+            stable_end: partition.last_stable_offset().min(high_watermark),
+            settled: self.settled,
+            added_bytes: self.added_bytes(partition, journal),
+        }
+    }
 }
 
 impl Partitions {
@@ -67,6 +94,7 @@ impl Partitions {
 
     /// Applies their present configs to the partitions that were selected before `confirmed_at`.
     /// Returns the number of records deleted. A busy or full journal leaves the rest selected.
+    /// Tiered partitions are left to the caller: see `take_retention_checks`.
     pub fn retain_selected(
         &mut self,
         journal: &mut Journal,
@@ -83,8 +111,13 @@ impl Partitions {
                 && !partition.config.is_paused(self.pause_end)
                 && (is_copy || !self.damage.refuses_writes(partition, &self.led))
             {
+                if partition.tier_id().is_some() {
+                    (self.tiered.checks).push(selected.check_of(partition, journal));
+                    self.selected.pop_front();
+                    continue;
+                }
                 match retain_one(partition, journal, &selected) {
-                    Ok(_) if is_copy && partition.log_start == partition.end => {
+                    Ok(_) if is_copy && partition.local_start == partition.end => {
                         self.delete(journal, selected.stream)?;
                     }
                     Ok(0) => {}
@@ -172,13 +205,13 @@ impl Partitions {
         let wait = grace_period(partition, self.settings.retention_check);
         let settled = partition.arrivals.settle(partition.end, wait, time.ticks);
         // A crash may have come between the expiry of a copy's records and its deletion.
-        let is_due = is_copy || partition.log_start < partition.high_watermark;
-        if partition.config.cleanup.delete && is_due {
+        let is_due = is_copy || partition.local_start < partition.high_watermark;
+        if partition.config.cleanup.delete && is_due || partition.tier_id().is_some() {
             self.selected.push_back(Selected {
                 stream: partition.stream,
                 epoch: partition.epoch,
                 time,
-                log_start: partition.log_start,
+                local_start: partition.local_start,
                 high_watermark: partition.high_watermark,
                 settled,
                 bytes: journal.stream_bytes(partition.stream).0,
@@ -188,9 +221,13 @@ impl Partitions {
 }
 
 /// Returns how long a record must be stored before it can expire by timestamp: the smaller of
-/// `retention.ms` and `log.retention.check.interval.ms`.
+/// `retention.ms`, or a tiered partition's local retention, and `log.retention.check.interval.ms`.
 fn grace_period(partition: &Partition, round: Span) -> Span {
-    let kept = partition.config.retention_ms;
+    let config = &partition.config;
+    let local = partition
+        .tier_id()
+        .and_then(|_| config.local_retention_ms());
+    let kept = local.or(config.retention_ms);
     let kept = kept.and_then(|allowed| u64::try_from(allowed).ok());
     kept.map_or(round, |allowed| round.min(Span::millis(allowed)))
 }
@@ -204,22 +241,14 @@ fn retain_one(
     if !partition.config.cleanup.delete {
         return Ok(0);
     }
-    let before = partition.log_start;
+    let before = partition.local_start;
     let (now, settled) = (selected.time.at, selected.settled);
-    // After a deletion since the selection, any of the bytes may be new.
-    let known = if before == selected.log_start {
-        selected.bytes
-    } else {
-        0
-    };
-    let added = journal
-        .stream_bytes(partition.stream)
-        .0
-        .saturating_sub(known);
+    let added = selected.added_bytes(partition, journal);
     while let Some((extent, sealed)) = journal.oldest_extent(partition.stream) {
         let end = Offset::from(extent.end);
         // Never delete above the high watermark.
-        if end > partition.high_watermark.min(selected.high_watermark) || end <= partition.log_start
+        if end > partition.high_watermark.min(selected.high_watermark)
+            || end <= partition.local_start
         {
             break;
         }
@@ -236,7 +265,7 @@ fn retain_one(
         partition.trim(end);
     }
     trim_open(partition, journal, now, settled)?;
-    Ok((partition.log_start.0 - before.0) as u64)
+    Ok((partition.local_start.0 - before.0) as u64)
 }
 
 /// Deletes expired records of the extent in the open segment. Kafka rolls after `segment.ms`, but
@@ -251,7 +280,7 @@ fn trim_open(
         return Ok(());
     };
     // Skip the row scan in the common case that no record is past its grace period.
-    if settled <= partition.log_start {
+    if settled <= partition.local_start {
         return Ok(());
     }
     let oldest_kept = now.0.saturating_sub(allowed);
@@ -260,7 +289,7 @@ fn trim_open(
     };
     // Never delete above the high watermark.
     let end = Offset::from(end).min(partition.high_watermark).min(settled);
-    if end > partition.log_start {
+    if end > partition.local_start {
         journal.trim(partition.stream, end.into())?;
         partition.trim(end);
     }

@@ -100,6 +100,6 @@ impl Partitions {
 
     fn scrubbed_until(&self, partition: &Partition) -> Offset {
         let known = self.damage.scrubbed.get(&partition.stream).copied();
-        known.unwrap_or_default().max(partition.log_start)
+        known.unwrap_or_default().max(partition.local_start)
     }
 }

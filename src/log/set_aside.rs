@@ -264,8 +264,8 @@ impl Partitions {
         let records = job.records.clone();
         let copy = job.copy.or_else(|| self.interrupted_copy(stream, job));
         let copy = copy.or_else(|| self.create_copy(journal, stream, records.start))?;
-        let (next, log_start) = (self.find(copy)?.end, self.find(stream)?.log_start);
-        if next < log_start {
+        let (next, local_start) = (self.find(copy)?.end, self.find(stream)?.local_start);
+        if next < local_start {
             // Retention has overtaken the copy. The next attempt to truncate requests the rest.
             self.set_aside.end_job(stream);
             return None;
@@ -289,7 +289,9 @@ impl Partitions {
         let (original, records) = (self.find(stream).filter(|_| job.may_resume)?, &job.records);
         let copies = self.copies_of(stream).filter_map(|copy| self.find(copy));
         let found = copies.filter(|copy| {
-            copy.log_start == records.start && copy.end <= records.end && is_part_of(copy, original)
+            copy.local_start == records.start
+                && copy.end <= records.end
+                && is_part_of(copy, original)
         });
         found.map(|copy| copy.stream).max()
     }
@@ -363,7 +365,7 @@ impl Partitions {
         now: Now,
     ) -> Result<(), LogError> {
         let slot = self.slot(copy)?;
-        let start = partition_at(&mut self.slots, slot).log_start;
+        let start = partition_at(&mut self.slots, slot).local_start;
         for slice in slices {
             let mut entry = Entry::copy_of(slice);
             entry.stream = copy;
@@ -436,7 +438,7 @@ impl Partitions {
             let (id, copy) = (CopyId::of(*stream)?, self.find(*stream)?);
             Some(CopyFacts {
                 id,
-                offsets: copy.log_start..copy.end,
+                offsets: copy.local_start..copy.end,
                 bytes: journal.stream_bytes(*stream),
                 is_incomplete: self.may_grow(copy, id.original),
             })
@@ -451,7 +453,7 @@ impl Partitions {
             None => self.find(stream).is_some_and(|original| {
                 self.set_aside.unreconciled.contains(&stream)
                     && original.is_led_elsewhere(&self.led)
-                    && (original.log_start..original.end).contains(&copy.end)
+                    && (original.local_start..original.end).contains(&copy.end)
                     && is_part_of(copy, original)
             }),
         }
@@ -516,6 +518,6 @@ impl Partitions {
 /// record and all before it.
 fn is_part_of(copy: &Partition, original: &Partition) -> bool {
     let last = Offset(copy.end.0 - 1);
-    copy.end == copy.log_start
+    copy.end == copy.local_start
         || (original.epochs.at(last)).is_some_and(|it| Some(it) == copy.epochs.at(last))
 }

@@ -110,6 +110,7 @@ impl Partitions {
                 self.insert(Partition::new(stream, epoch, config));
                 self.note_short_retention(stream);
                 self.note_compacted(stream);
+                self.note_tiered(stream);
             }
         }
     }
@@ -127,6 +128,7 @@ impl Partitions {
         }
         self.note_short_retention(stream);
         self.note_compacted(stream);
+        self.note_tiered(stream);
     }
 
     /// Returns the highest leader epoch of any partition or its records.
@@ -190,6 +192,7 @@ impl Partitions {
         }
         self.free.push(slot);
         self.aborted_count.remove(stream);
+        self.tiered.end_leadership(stream);
         self.compacted.remove(&stream);
         self.damage.formerly_compacted.remove(&stream);
         self.unclean.reconciled.remove(&stream);

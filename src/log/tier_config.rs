@@ -81,7 +81,7 @@ impl Default for TierConfig {
 
 impl TopicConfig {
     /// Returns the age at which records move to the object store, or `None` if they expire first.
-    pub(super) fn local_retention_ms(&self) -> Option<i64> {
+    pub fn local_retention_ms(&self) -> Option<i64> {
         let local = match (self.tier.local_ms, self.tier.local_bytes) {
             (AS_RETENTION, AS_RETENTION) => DEFAULT_LOCAL_MS,
             (ms, _) => ms,
@@ -91,7 +91,7 @@ impl TopicConfig {
     }
 
     /// Returns the bytes that stay local, or `None` if records expire before there are more.
-    pub(super) fn local_retention_bytes(&self) -> Option<u64> {
+    pub fn local_retention_bytes(&self) -> Option<u64> {
         let total = self.retention_bytes.filter(|_| self.cleanup.delete);
         let local = u64::try_from(self.tier.local_bytes).ok();
         local.filter(|local| total.is_none_or(|total| *local < total))

@@ -54,6 +54,7 @@ impl ChangedSets {
             } => return *self = Self::ALL,
             ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
+            | ChangeKind::Tier(_)
             | ChangeKind::ProducerIds { .. }
             | ChangeKind::RetentionClock { .. } => return,
             ChangeKind::ClusterNamed { .. }

@@ -52,10 +52,9 @@ fn values_outside_their_bounds_or_of_another_type_are_refused() {
 
 #[test]
 fn unsupported_values_are_rejected_and_not_ignored() {
-    for (name, value) in [("max.decompressed.message.bytes", "1000000")] {
-        let refused = matches!(with(name, value), Err(ConfigError::NotSupported { .. }));
-        assert!(refused, "{name}={value}");
-    }
+    let (name, value) = ("max.decompressed.message.bytes", "1000000");
+    let refused = matches!(with(name, value), Err(ConfigError::NotSupported { .. }));
+    assert!(refused, "{name}={value}");
 }
 
 #[test]

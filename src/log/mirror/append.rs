@@ -89,6 +89,15 @@ impl Partitions {
         Ok(Append::Done(appended))
     }
 
+    /// Returns the offset below which a tiered partition has yet to delete records for a mirror
+    /// append. The append's response must wait for that.
+    pub fn mirrored_deletion(&self, stream: StreamId, append: &CheckedAppend) -> Option<Offset> {
+        let partition = self.find(stream).filter(|it| it.tier_id().is_some())?;
+        let start = Offset(append.request.log_start).min(partition.high_watermark);
+        let known = self.tiered.log_start(partition).known();
+        (start > known.unwrap_or(Offset(0))).then_some(start)
+    }
+
     /// Acknowledges a marker without appending it, once the log is committed. An earlier attempt
     /// may have ended its transaction, and still be lost.
     #[cold]
@@ -117,11 +126,12 @@ impl Partitions {
         if !journal.fits(bytes) {
             return Err(MirrorError::TooLarge { first, bytes }.into());
         }
-        let deleted = partition.log_start.0 + 1..=request.log_start;
+        let deleted = partition.local_start.0 + 1..=request.log_start;
         let is_ended = |open: &Open| open.is_copied() && deleted.contains(&open.until.0);
         let is_deferred = partition.open_transactions().iter().any(is_ended);
         let start = Offset(request.log_start).min(partition.high_watermark);
-        let has_trimmed = start > partition.log_start;
+        // A tiered partition needs a start marker first: see `mirrored_deletion`.
+        let has_trimmed = start > partition.local_start && partition.tier_id().is_none();
         if has_trimmed {
             journal.trim(partition.stream, start.into())?;
             partition.trim(start);
@@ -188,7 +198,7 @@ impl Partitions {
     /// a deposed one cannot commit it.
     fn confirm_leadership(&mut self, journal: &mut Journal, slot: usize) -> Result<(), LogError> {
         let partition = partition_at(&mut self.slots, slot);
-        journal.trim(partition.stream, partition.log_start.into())?;
+        journal.trim(partition.stream, partition.local_start.into())?;
         Ok(())
     }
 
@@ -206,7 +216,7 @@ impl Partitions {
             base_offset: partition.end,
             log_append_time: -1,
             record_time: -1,
-            log_start: partition.log_start,
+            log_start: self.tiered.log_start(partition).reported(),
             duplicate: false,
             settled: false,
         }

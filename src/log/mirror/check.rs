@@ -48,7 +48,7 @@ impl CheckedAppend {
     /// for committed. So one beyond it is set in a further round.
     pub fn next_round(&self, appended: &Appended) -> Option<Self> {
         let (end, log_start) = (appended.base_offset.0, self.request.log_start);
-        let has_start = appended.log_start.0 >= log_start;
+        let has_start = appended.log_start.0.max(0) >= log_start;
         if end == self.request.expected_end && !(has_start && self.batches.is_empty()) {
             return Some(self.clone());
         }

@@ -177,7 +177,7 @@ impl Simulation {
     fn check_recovered(&mut self, stream: StreamId) {
         let partition = self.world.partitions.find(stream).expect("it is there");
         let known = self.known.get_mut(&stream).expect("it is known");
-        let (start, end) = (partition.log_start.0, partition.end.0);
+        let (start, end) = (partition.local_start.0, partition.end.0);
         assert!(end >= known.acked_end, "lost: {end} of {}", known.acked_end);
         assert_eq!(partition.high_watermark.0, end);
         assert!(

@@ -124,7 +124,7 @@ impl SimStore {
 }
 
 impl<M: Machine> World<M> {
-    /// Decides the fate of a request, and schedules its effect and its response.
+    /// Draws the faults of a request, and schedules its effect and its response.
     pub(super) fn submit_to_store(&mut self, slot: usize, request: StoreRequest<M::Message>) {
         let Some(store) = &mut self.store else {
             let message = (request.on_result)(Err(StoreError::not_configured()));

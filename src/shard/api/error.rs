@@ -162,6 +162,17 @@ impl From<LogError> for ApiError {
                 Code::NotLeaderOrFollower,
                 "an earlier batch of the producer is missing; resend from the oldest one in flight",
             ),
+            LogError::Remote => Self::new(
+                Code::OffsetNotAvailable,
+                "the answer needs the object store, which has not responded yet",
+            ),
+            LogError::RemoteMissing { first, end } => Self::new(
+                Code::CorruptMessage,
+                format!(
+                    "the object store lacks the offsets from {} up to {}",
+                    first.0, end.0
+                ),
+            ),
             LogError::EndNotKnown => Self::new(
                 Code::OffsetNotAvailable,
                 "the partition has a new leader, whose high watermark has not caught up yet",

@@ -162,6 +162,7 @@ impl Shard {
             | ChangeKind::NodeRegistered { .. }
             | ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
+            | ChangeKind::Tier(_)
             | ChangeKind::Membership(_) => {}
             ChangeKind::Roster(_) => self.update_topic_defaults(),
             ChangeKind::ProducerIds { first, count } => {

@@ -199,6 +199,8 @@ fn write_error(error: LogError) -> GroupError {
         LogError::UnknownPartition
         | LogError::NotLeader
         | LogError::EndNotKnown
+        | LogError::Remote
+        | LogError::RemoteMissing { .. }
         | LogError::CoordinatorFenced { .. }
         | LogError::FencedLeaderEpoch { .. }
         | LogError::UnknownLeaderEpoch { .. }

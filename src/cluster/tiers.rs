@@ -1,0 +1,263 @@
+//! The metadata of tiered storage: which topics are tiered, the name by which nodes recognise the
+//! bucket, and the prefixes that are to be deleted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::change::ChangeKind;
+use super::decide::Refusal;
+use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
+use super::topic::{INTERNAL_TOPICS, Topic};
+use thalweg_log::{ConfigError, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId, TopicConfig};
+
+const POLICY: &str = "cleanup.policy";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// What the cluster has in its bucket, besides the objects of tiered topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Tiers {
+    /// The name of the identity object. Nothing is uploaded before it is set. It is forgotten with
+    /// the last prefix, so that a cluster without objects can be given another bucket.
+    pub identity: Option<TierId>,
+    /// The prefixes of topics that are deleted or no longer tiered. No other prefix is deleted.
+    pub tombstones: BTreeSet<TierId>,
+}
+
+/// A change of `Tiers` that a broker proposes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TierCommand {
+    /// Names the identity object, which the proposer has stored.
+    SetIdentity(TierId),
+    /// Removes the tombstone of a prefix that the proposer has emptied.
+    RemoveTombstone(TierId),
+}
+
+impl Tiers {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Returns whether these overrides turn tiered storage on.
+pub fn enables_tiering(configs: &Overrides) -> bool {
+    is_on(configs, REMOTE_STORAGE_ENABLE)
+}
+
+fn is_on(configs: &Overrides, key: &str) -> bool {
+    (configs.get(key)).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+fn refused(why: &str) -> Refusal {
+    ConfigError::Tiering { why: why.into() }.into()
+}
+
+impl Metadata {
+    pub fn tiers(&self) -> &Tiers {
+        &self.tiers
+    }
+
+    pub fn has_tiered_topics(&self) -> bool {
+        !self.tiered_topics.is_empty()
+    }
+
+    pub fn tiered_topic(&self, id: TierId) -> Option<&Arc<Topic>> {
+        self.topic(self.tiered_topics.get(&id)?)
+    }
+
+    pub(super) fn decide_tier(&self, command: TierCommand) -> Result<ChangeKind, Refusal> {
+        let has_effect = match command {
+            TierCommand::SetIdentity(_) => {
+                self.tiers.identity.is_none() && self.has_tiered_topics()
+            }
+            TierCommand::RemoveTombstone(id) => self.tiers.tombstones.contains(&id),
+        };
+        (has_effect.then_some(ChangeKind::Tier(command))).ok_or(Refusal::Unchanged)
+    }
+
+    pub(super) fn apply_tier(&mut self, command: TierCommand) {
+        match command {
+            TierCommand::SetIdentity(name) => self.tiers.identity = Some(name),
+            TierCommand::RemoveTombstone(id) => {
+                self.tiers.tombstones.remove(&id);
+                if self.tiers.tombstones.is_empty() && !self.has_tiered_topics() {
+                    self.tiers.identity = None;
+                }
+            }
+        }
+    }
+
+    /// Updates the tiered topics after a change of one, and leaves a tombstone for a former prefix.
+    pub(super) fn apply_tier_id(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
+        let id_of = |topic: Option<&Topic>| topic?.config.tier.id;
+        if let Some(former) = id_of(before).filter(|it| Some(*it) != id_of(after)) {
+            self.tiered_topics.remove(&former);
+            if self.tiers.identity.is_some() {
+                self.tiers.tombstones.insert(former);
+            }
+        }
+        if let Some((id, topic)) = id_of(after).zip(after) {
+            self.tiered_topics.insert(id, topic.name.clone());
+        }
+    }
+
+    /// Returns the overrides to store for the topic `name`, which is new unless `before` is given.
+    ///
+    /// The proposer of an enabling adds a random tier id, and the `cleanup.policy` that the topic
+    /// inherits. A tiered topic keeps both, so a later default cannot make it a compacted one.
+    pub(super) fn with_tiering(
+        &self,
+        name: &str,
+        before: Option<&Topic>,
+        mut configs: Overrides,
+    ) -> Result<Overrides, Refusal> {
+        let proposed = configs.remove(TIER_ID).and_then(|it| TierId::parse(&it));
+        let tiered = before.filter(|topic| topic.config.tier.id.is_some());
+        if !enables_tiering(&configs) {
+            // A malformed value gets its own error.
+            TopicConfig::from_overrides(&configs)?;
+            if tiered.is_some() && !is_on(&configs, DELETE_ON_DISABLE) {
+                return Err(refused(
+                    "disabling tiered storage deletes the topic's remote records, and needs \
+                     remote.log.delete.on.disable=true; to keep them and only stop the uploads, \
+                     set remote.log.copy.disable=true instead",
+                ));
+            }
+            return Ok(configs);
+        }
+        let id = match tiered {
+            Some(topic) => {
+                let pinned = topic.overrides.get(POLICY).cloned().unwrap_or_default();
+                configs.entry(POLICY.to_owned()).or_insert(pinned);
+                topic.config.tier.id
+            }
+            None => {
+                self.check_may_tier(name)?;
+                let is_new = |id: &TierId| {
+                    !self.tiers.tombstones.contains(id) && !self.tiered_topics.contains_key(id)
+                };
+                proposed.filter(|id| is_new(id) && configs.contains_key(POLICY))
+            }
+        };
+        if TopicConfig::from_overrides(&configs)?.cleanup.compact {
+            return Err(refused(
+                "a compacted topic cannot be tiered: cleanup.policy must be delete, or empty",
+            ));
+        }
+        let id = id.ok_or(Refusal::Outdated)?;
+        configs.insert(TIER_ID.to_owned(), id.to_string());
+        Ok(configs)
+    }
+
+    fn check_may_tier(&self, topic: &str) -> Result<(), Refusal> {
+        if INTERNAL_TOPICS.contains(&topic) {
+            return Err(refused("an internal topic cannot be tiered"));
+        }
+        self.require_version(MetadataVersion::Tiering).map_err(|_| {
+            let (needed, found) = (MetadataVersion::Tiering.level(), self.metadata_version());
+            refused(&format!(
+                "tiered storage needs metadata version {needed}, and the cluster has {found}: \
+                 upgrade all its nodes"
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encode::{Logged, change_of, decode, encode_change};
+    use crate::test_world::World;
+    use crate::{Command, Replicas, snapshot};
+    use thalweg_base::NodeId;
+
+    const ENABLE: (&str, &str) = (REMOTE_STORAGE_ENABLE, "true");
+    const DELETE: (&str, &str) = (POLICY, "delete");
+
+    fn id(number: u8) -> TierId {
+        TierId::from_bytes([number; 16])
+    }
+
+    fn world() -> World {
+        let mut world = World::new(2, 1);
+        world.create("t", 1, Replicas::Factor(2), 1);
+        world
+    }
+
+    /// Applies a command, and checks that its change and the resulting state can be read back.
+    fn apply(world: &mut World, command: &Command) -> Result<(), Refusal> {
+        let change = world.metadata.decide(command)?;
+        let encoded = encode_change(&change);
+        let Ok(Logged::Change(record)) = decode(&encoded) else {
+            panic!("{change:?} is unreadable");
+        };
+        assert_eq!(change_of(record, &world.metadata).as_ref(), Ok(&change));
+        world.metadata.apply_change(&change);
+        let restored = snapshot::from_bytes(&snapshot::to_bytes(&world.metadata));
+        assert_eq!(restored.as_ref(), Ok(&world.metadata));
+        Ok(())
+    }
+
+    fn alter(world: &mut World, tier: u8, configs: &[(&str, &str)]) -> Result<(), Refusal> {
+        let configs = configs.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
+        let proposed = (TIER_ID.to_owned(), id(tier).to_string());
+        let command = Command::AlterConfig {
+            id: world.id("t"),
+            ends_pause: None,
+            configs: configs.chain([proposed]).collect(),
+            minimum: None,
+        };
+        apply(world, &command)
+    }
+
+    #[test]
+    fn a_tiered_topic_keeps_its_id_and_its_cleanup_policy() {
+        let mut world = world();
+        alter(&mut world, 1, &[ENABLE, DELETE]).expect("it may be tiered");
+
+        alter(&mut world, 2, &[ENABLE, ("retention.ms", "5")]).expect("it stays tiered");
+
+        let topic = world.metadata.tiered_topic(id(1)).expect("it has that id");
+        assert_eq!(topic.overrides[POLICY], "delete");
+        assert!(alter(&mut world, 2, &[ENABLE, (POLICY, "compact,delete")]).is_err());
+        assert!(alter(&mut world, 2, &[DELETE]).is_err());
+    }
+
+    #[test]
+    fn a_former_prefix_has_a_tombstone_and_is_never_used_again() {
+        let mut world = world();
+        let tier = |world: &mut World, command| apply(world, &Command::Tier(command));
+        alter(&mut world, 1, &[ENABLE, DELETE]).expect("it may be tiered");
+        tier(&mut world, TierCommand::SetIdentity(id(9))).expect("it is the first");
+        let second = tier(&mut world, TierCommand::SetIdentity(id(8)));
+        assert_eq!(second, Err(Refusal::Unchanged));
+
+        alter(&mut world, 1, &[(DELETE_ON_DISABLE, "true")]).expect("it may be disabled");
+        assert!(alter(&mut world, 1, &[ENABLE, DELETE]).is_err());
+        alter(&mut world, 2, &[ENABLE, DELETE]).expect("the id is new");
+        let deletion = Command::DeleteTopic { id: world.id("t") };
+        apply(&mut world, &deletion).expect("it exists");
+
+        assert_eq!(world.metadata.tiers.tombstones, [id(1), id(2)].into());
+        tier(&mut world, TierCommand::RemoveTombstone(id(1))).expect("it has one");
+        assert_eq!(world.metadata.tiers.identity, Some(id(9)));
+        tier(&mut world, TierCommand::RemoveTombstone(id(2))).expect("it has one");
+        assert!(world.metadata.tiers.is_empty());
+    }
+
+    #[test]
+    fn no_topic_is_tiered_while_a_node_runs_an_earlier_release() {
+        let mut world = world();
+        world.fence(&[NodeId(2)]);
+        let level = MetadataVersion::FaultModel.level();
+        world.start_with(NodeId(2), |it| it.level = level);
+
+        let refusal = alter(&mut world, 1, &[ENABLE, DELETE]);
+
+        assert!(format!("{refusal:?}").contains("upgrade all its nodes"));
+    }
+}
