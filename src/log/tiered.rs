@@ -198,7 +198,8 @@ impl Partitions {
     /// Deletes the local records below `end`, which the leader has uploaded.
     ///
     /// # Errors
-    /// `NotLeader` if the leadership has ended, or the journal's error.
+    /// `NotLeader` if the leadership has ended, `EndNotKnown` while the high watermark is lower, or
+    /// the journal's error.
     pub fn trim_uploaded(
         &mut self,
         journal: &mut Journal,
@@ -210,7 +211,9 @@ impl Partitions {
         }
         let slot = self.slot(leadership.stream)?;
         let partition = partition_at(&mut self.slots, slot);
-        assert!(end <= partition.high_watermark, "{end:?} is not committed");
+        if end > partition.high_watermark {
+            return Err(LogError::EndNotKnown);
+        }
         if end > partition.local_start {
             journal.trim(partition.stream, end.into())?;
             partition.trim(end);

@@ -19,7 +19,7 @@ use thalweg_access::SecureRandom;
 use thalweg_admin::InForce;
 use thalweg_base::limits::PRODUCERS_PER_SHARD;
 use thalweg_base::random::Random;
-use thalweg_base::{NodeId, Now, ShardId, Span};
+use thalweg_base::{NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::metadata_log::MetadataError;
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
@@ -152,7 +152,7 @@ impl Shard {
             cluster: ClusterState::new(&config, boot.shard, boot.pool.clone()),
             requests: Requests::new(&config, &clients),
             clients,
-            replicas: ReplicaManager::new(journal, partitions),
+            replicas: ReplicaManager::new(journal, partitions, config.shards.len()),
             metadata: MetadataCopy::new(metadata, &config),
             controller,
             listener_updates: ListenerUpdates::new(config.listener_count()),
@@ -162,6 +162,9 @@ impl Shard {
         };
         if let (Some(cluster), Some(controller)) = (&mut shard.cluster, &shard.controller) {
             cluster.peers.has_lost_metadata = controller.has_lost();
+        }
+        if shard.cluster.is_none() {
+            shard.replicas.tiering.on_metadata_confirmed(Ticks::MAX);
         }
         shard.metadata.history.is_tail_lost = is_tail_lost;
         shard.load_cleanup_pause();

@@ -31,6 +31,7 @@ mod route;
 
 mod message;
 mod reservation;
+mod share_message;
 mod timers;
 mod turn;
 mod txn_message;
@@ -69,6 +70,7 @@ mod shard_moves;
 mod start;
 mod stop;
 mod tick;
+mod tiering;
 mod workarounds;
 
 #[doc(hidden)]

@@ -127,6 +127,9 @@ impl Machine for Shard {
             Event::Wake => {
                 self.lifecycle.driver_wake_at = None;
                 self.wake();
+                if self.replicas.tiering.wake_at().is_some() {
+                    self.continue_tiering(actions);
+                }
             }
             Event::Stop => self.on_stop_signal(),
         }
@@ -436,10 +439,7 @@ impl Shard {
             }
         }
         self.lifecycle.finish_stop(&self.replicas);
-        self.turn.storage_wake_at = match self.replicas.has_more_to_do() {
-            true => Some(now.ticks),
-            false => self.replicas.journal.wake_at(),
-        };
+        self.turn.storage_wake_at = self.replicas.wake_at(now.ticks);
     }
 
     #[inline]

@@ -27,10 +27,14 @@ use thalweg_log::{
 };
 use thalweg_peers::{LinkMessage, MigratingPeer};
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
-use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{StrBytes, WireError};
 
+pub use super::share_message::{
+    AcquireError, AcquirePart, AcquireRequest, AcquiredPart, DeadLetterBatch, DeadLetterRecord,
+    ShareMessage,
+};
+use super::tiering::TierMessage;
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -215,130 +219,8 @@ pub enum Message {
     Link(Box<LinkMessage>),
     /// A message about a move of replicas between two shards.
     ShardMove(Box<ShardMoveMessage>),
-}
-
-#[derive(Debug)]
-pub enum ShareMessage {
-    /// Acknowledges and acquires records for a share group member on the owning shard.
-    Acquire {
-        token: Token,
-        request: Box<AcquireRequest>,
-    },
-    /// The response to `Acquire`. If `waits` is set, `Woken` follows when records may be available,
-    /// unless `Unwatch` comes first.
-    Acquired {
-        token: Token,
-        parts: Vec<(PartIndex, AcquiredPart)>,
-        waits: bool,
-    },
-    /// Notifies the sender of a waiting `Acquire` that it should retry.
-    Woken { token: Token },
-    /// Cancels a waiting `Acquire` on the owning shard.
-    Unwatch { token: Token },
-    /// Routes a request to its share coordinator. A shard sends this to itself; `Response` follows.
-    Route {
-        token: Token,
-        place: PartIndex,
-        request: Box<shares::ShareRequest>,
-    },
-    /// A request to the coordinator of this `__share_group_state` partition.
-    Request {
-        token: Token,
-        place: PartIndex,
-        partition: u32,
-        request: Box<shares::ShareRequest>,
-    },
-    /// The response to a share group request.
-    Response {
-        token: Token,
-        place: PartIndex,
-        response: Box<shares::ShareResponse>,
-    },
-    /// Requests partition end offsets from the owning shard. A stream is `None` for a partition
-    /// that the shard does not own. `Response` follows.
-    EndOffsets {
-        token: Token,
-        place: PartIndex,
-        streams: Vec<Option<StreamId>>,
-    },
-    /// Routes dead letters to their partition leader. A shard sends this to itself; `Response`
-    /// follows.
-    WriteDeadLetters {
-        token: Token,
-        letters: Box<DeadLetterBatch>,
-    },
-}
-
-/// Dead letters for adjacent records of one partition.
-#[derive(Debug)]
-pub struct DeadLetterBatch {
-    pub group: Arc<str>,
-    /// The dead-letter topic.
-    pub topic: Arc<str>,
-    /// The source partition of the records.
-    pub from: shares::request::TopicIdPartition,
-    pub deliveries: i16,
-    pub cause: Cause,
-    pub all: Vec<DeadLetterRecord>,
-}
-
-/// One dead letter. The key and value are set only if the group copies the original record.
-#[derive(Debug)]
-pub struct DeadLetterRecord {
-    pub offset: i64,
-    pub key: Option<Bytes>,
-    pub value: Option<Bytes>,
-}
-
-/// A share group member's acknowledgements and fetch, for the partitions of one shard.
-#[derive(Debug)]
-pub struct AcquireRequest {
-    pub group: Arc<str>,
-    pub member: Arc<str>,
-    pub parts: Vec<AcquirePart>,
-    /// The maximum number of records to acquire; 0 to only acknowledge.
-    pub records_max: usize,
-    /// Whether `records_max` is a strict limit, even inside a batch.
-    pub is_exact: bool,
-    /// The client's preferred size of acquired ranges.
-    pub batch_size: usize,
-    pub bytes_max: ByteCount,
-    /// Whether to wait and send `Woken` if no records are available.
-    pub waits: bool,
-    /// Whether the share session ends, which releases all of the member's records.
-    pub ends: bool,
-}
-
-/// One partition of an `AcquireRequest`.
-#[derive(Clone, Debug)]
-pub struct AcquirePart {
-    pub place: PartIndex,
-    pub stream: StreamId,
-    /// The topic's id and the partition.
-    pub id: shares::request::TopicIdPartition,
-    pub epoch: LeaderEpoch,
-    pub acks: Vec<Ack>,
-}
-
-/// The result of an `AcquireRequest` for one partition.
-#[derive(Clone, Debug, Default)]
-pub struct AcquiredPart {
-    /// The error that rejected all acknowledgements, or `None` if they are durable.
-    pub refused: Option<AcquireError>,
-    /// The fetch error, if any.
-    pub failed: Option<AcquireError>,
-    pub acquired: Vec<Acquired>,
-    /// The batches that contain the acquired records.
-    pub batches: Vec<Bytes>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub enum AcquireError {
-    /// The member acknowledged records that it has not acquired.
-    NotHeld,
-    /// The share partition's state could not be read or written.
-    Coordinator(ShareError),
-    Log(LogError),
+    /// A message of tiered storage.
+    Tier(Box<TierMessage>),
 }
 
 impl Message {
@@ -419,6 +301,9 @@ pub struct ShardFetch {
     pub watch: Option<i32>,
     /// Whether the consumer is in this node's rack, and so may read from followers (KIP-392).
     pub is_in_rack: bool,
+    /// Whether a tiered partition is read as if it began at its local start, for a comparison of
+    /// the replicas (`DEBUGGING_REPLICA_ID`).
+    pub is_journal_only: bool,
     /// Whether several batches may be returned as one slice: see `Journal::read_stretches`.
     pub takes_stretches: bool,
 }
@@ -450,12 +335,20 @@ pub struct FetchedPart {
     /// The aborted transactions in `batches`, for `read_committed` consumers.
     pub aborted: Vec<Aborted>,
     /// What the further batches of its stretches count against `FETCH_BATCHES_MAX`.
-    pub stretch_weight: usize,
+    pub stretch_weight: u32,
+    /// Whether the offset is below the local start. Without batches, they may still be loading.
+    pub is_remote: bool,
 }
 
 impl FetchedPart {
     pub fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.payload.len()).sum()
+    }
+
+    /// Returns what its batches count against `FETCH_BATCHES_MAX`.
+    #[inline]
+    pub fn weight(&self) -> usize {
+        self.batches.len() + self.stretch_weight as usize
     }
 
     /// Returns whether more records can be read now: a limit of the fetch excluded them.
@@ -514,8 +407,9 @@ pub enum QueryResult {
     EpochEnd(LeaderEpoch, Offset),
     Offset(OffsetFound),
     Producers(Vec<ProducerFacts>),
-    /// The partition's state and, if known, the space on its file system.
-    Facts(PartitionFacts, Option<DiskSpace>),
+    /// The partition's state, the space on its file system if that is known, and the value of
+    /// `REMOTE_BYTES` if it has one.
+    Facts(PartitionFacts, Option<DiskSpace>, Option<i64>),
     LogStart(Offset),
     SetAside {
         copies: Vec<thalweg_log::CopyFacts>,
@@ -534,6 +428,8 @@ pub struct ListOffsetsQuery {
     pub isolation: Isolation,
     /// The current leader epoch as the client knows it.
     pub claimed: Option<LeaderEpoch>,
+    /// See `ShardFetch::is_journal_only`.
+    pub is_journal_only: bool,
 }
 
 impl ListOffsetsQuery {

@@ -133,6 +133,9 @@ impl Shard {
                     &mut self.turn,
                 )
             }
+            Message::Queried { token, parts } if token.owner() == TokenOwner::Tier => {
+                self.replicas.on_deletion_committed(token, &parts)
+            }
             Message::Queried { token, parts } => self.on_queried(token, parts),
             Message::Group {
                 token,
@@ -149,6 +152,7 @@ impl Shard {
             Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Link(message) => self.on_link_message(from, *message),
             Message::ShardMove(message) => self.on_shard_move_message(*message),
+            Message::Tier(message) => self.on_tier_message(from, *message),
 
             Message::Txn(TxnMessage::Request {
                 token,
@@ -233,7 +237,7 @@ impl Shard {
             ShareCoordinator => coordinators.shares.on_appended(token, result(), turn),
             TxnMarker => self.on_marker_appended(token, result()),
             DeadLetters => self.on_dead_letters_appended(token, result()),
-            SharePartitions | TxnVerification | Lag | Balancer | Peer => {
+            SharePartitions | TxnVerification | Lag | Balancer | Tier | Peer => {
                 unreachable!("{:?} appends nothing", token.owner())
             }
         }
@@ -259,7 +263,7 @@ impl Shard {
             ShareCoordinator => coordinators.shares.on_slice_read(token, parts, turn),
             SharePartitions => shares.on_records_read(token, parts, waits, &self.replicas, turn),
             DeadLetters => shares.on_dlq_source_read(token, parts, turn),
-            TxnMarker | TxnVerification | Lag | Balancer | Peer => {
+            TxnMarker | TxnVerification | Lag | Balancer | Tier | Peer => {
                 unreachable!("{:?} reads nothing", token.owner())
             }
         }

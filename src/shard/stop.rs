@@ -207,6 +207,7 @@ impl Shard {
         self.turn.timers.set(deadline, Timer::StopDeadline);
         self.clients.stop();
         self.end_waiting_fetches();
+        self.replicas.fail_tiered(&mut self.turn.outbox);
         self.coordinators.groups.end_waits(&mut self.turn);
         self.clients.connections.touch_all();
     }

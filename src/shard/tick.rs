@@ -69,6 +69,8 @@ impl Shard {
         self.propose_detached(saves);
         self.configure_copies();
         self.clean_up(time);
+        self.retain_tiered();
+        self.tick_tiering();
         self.announce_compaction_holds();
         self.replicas.journal.survey();
         self.coordinators.groups.tick(time.at, &mut self.turn);
@@ -121,6 +123,8 @@ impl Shard {
         let replicas = &mut self.replicas;
         log_interruption((replicas.partitions).retain_selected(&mut replicas.journal, at));
         replicas.compactor.confirm(at);
+        replicas.tiering.on_metadata_confirmed(at);
+        self.retain_tiered();
     }
 }
 

@@ -28,6 +28,8 @@ pub enum TokenOwner {
     TxnVerification,
     Lag,
     Balancer,
+    /// The commit of a deletion in a tiered partition.
+    Tier,
     /// Any other request that this shard serves or relays for another node or shard.
     Peer,
 }
@@ -54,6 +56,7 @@ impl Token {
             7 => TokenOwner::TxnVerification,
             8 => TokenOwner::Lag,
             9 => TokenOwner::Balancer,
+            10 => TokenOwner::Tier,
             _ => TokenOwner::Peer,
         }
     }
@@ -171,6 +174,7 @@ mod tests {
             TxnVerification,
             Lag,
             Balancer,
+            Tier,
             Peer,
         ] {
             let token = Token::new(7, owner);

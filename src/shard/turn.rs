@@ -134,6 +134,7 @@ impl Turn {
             wait: None,
             watch: None,
             is_in_rack: false,
+            is_journal_only: false,
             takes_stretches: false,
         };
         self.send_fetch(self.shard_id, token, request);

@@ -100,7 +100,7 @@ impl RemoteIndex {
     }
 
     /// Returns the spans that end above `offset`, in order.
-    pub fn spans_from(&self, offset: Offset) -> impl Iterator<Item = &Span> {
+    pub fn spans_from(&self, offset: Offset) -> impl Iterator<Item = &Span> + Clone {
         let skipped = self.spans.partition_point(|span| span.end <= offset);
         self.spans.range(skipped..)
     }

@@ -1,4 +1,5 @@
-//! Everything that holds back retention or compaction on this node, for the status and a metric.
+//! Everything that holds back retention, compaction or the moves of tiered topics on this node, for
+//! the status and a metric.
 
 use crate::machine::Shard;
 use crate::message::Message;
@@ -32,7 +33,11 @@ const LARGE_BATCH: &str = "Compaction cannot decompress a batch, and keeps all n
 
 impl Shard {
     /// Returns each possible reason and, if it applies, a description with the way to end it.
-    pub(crate) fn cleanup_holds(&self) -> [(&'static str, Option<String>); 10] {
+    pub(crate) fn cleanup_holds(&self) -> impl Iterator<Item = (&'static str, Option<String>)> {
+        self.local_holds().into_iter().chain(self.tier_holds())
+    }
+
+    fn local_holds(&self) -> [(&'static str, Option<String>); 10] {
         let now = self.turn.now;
         let configs = &self.metadata.topic_configs;
         let when = |applies: bool, text: &str| applies.then(|| text.to_owned());

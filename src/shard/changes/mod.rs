@@ -74,6 +74,7 @@ impl Shard {
         if let Some(version) = applied {
             self.sets_changed(&changed);
             self.configure_copies();
+            self.configure_tiering();
             self.report_logs();
             self.store_history_position();
             self.turn.send(ShardId::ZERO, Message::Applied { version });

@@ -55,6 +55,8 @@ pub struct MetadataCopy {
     pub full: BTreeSet<ShardId>,
     /// What holds back compaction on each shard of this node.
     pub compaction_holds: BTreeMap<ShardId, BTreeSet<CompactionHold>>,
+    /// What keeps records from moving to the object store, on each shard of this node.
+    pub tier_holds: BTreeMap<ShardId, thalweg_tier::Holds>,
     /// The status of the metadata quorum, in cluster mode.
     pub quorum: QuorumStatus,
     /// The state of this shard's log reports to the controller.
@@ -111,6 +113,7 @@ impl MetadataCopy {
             failed: BTreeSet::new(),
             full: BTreeSet::new(),
             compaction_holds: BTreeMap::new(),
+            tier_holds: BTreeMap::new(),
             quorum: QuorumStatus::default(),
             log_reports: LogReports::default(),
             timeouts: Timeouts::default(),

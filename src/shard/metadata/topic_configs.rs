@@ -7,7 +7,7 @@ use thalweg_admin::{InForce, Source};
 use thalweg_base::NodeId;
 use thalweg_cluster::cleanup_defaults::{CleanupDefaults, StaticDefaults, cleanup_overrides};
 use thalweg_cluster::{Metadata, Topic};
-use thalweg_log::{ConfigKey, Conversion, TopicConfig};
+use thalweg_log::{ConfigError, ConfigKey, Conversion, Overrides, TopicConfig};
 use thalweg_wire::batch::Codec;
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
@@ -119,6 +119,11 @@ impl TopicConfigs {
         self.plain.flush_within(0).is_some()
     }
 
+    /// Returns the config that a topic with these overrides would have.
+    pub fn with(&self, overrides: &Overrides) -> Result<TopicConfig, ConfigError> {
+        self.plain.with(overrides)
+    }
+
     /// Returns the effective config of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
         let mut config = self.with_overrides_of(topic);
@@ -201,7 +206,6 @@ mod tests {
     use thalweg_admin::{BrokerConfig, BrokerKey};
     use thalweg_base::ShardId;
     use thalweg_cluster::{Command, Findings, MetadataVersion, NodeState, Registration};
-    use thalweg_log::Overrides;
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
         let pairs = overrides.iter();

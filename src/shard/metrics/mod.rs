@@ -12,4 +12,5 @@ mod cluster;
 pub mod lag;
 pub mod readings;
 pub mod requests;
+mod tiering;
 pub mod topic_traffic;

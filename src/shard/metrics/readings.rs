@@ -77,7 +77,8 @@ static DISK_USE: LabelledMetric = Metric::gauge(
 .by(&["kind"]);
 static CLEANUP_HELD: LabelledMetric = Metric::gauge(
     "thalweg_cleanup_held",
-    "1: this reason holds back retention or compaction. 'thalweg cluster status' has the remedy.",
+    "1: this reason holds back retention, compaction or moves to the object store. 'thalweg \
+     cluster status' has the remedy.",
 )
 .by(&["reason"]);
 static OLDEST_TRANSACTION: Metric = Metric::gauge(
@@ -124,6 +125,7 @@ impl Shard {
         out.extend(used.map(|(kind, bytes)| DISK_USE.whole(kind, bytes)));
         self.replicas.journal.readings(out);
         self.cluster_readings(out);
+        super::tiering::readings(self.replicas.tiering.status(), out);
     }
 
     /// Appends the report of the stages if it has changed. The first call starts the timing.

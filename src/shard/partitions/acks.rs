@@ -6,7 +6,7 @@ use crate::message::{Message, Outbox, PartIndex, QueryResult, Results};
 use crate::timers::Token;
 use thalweg_base::stages::AppendStages;
 use thalweg_base::{IdMap, ShardId, Ticks};
-use thalweg_log::{AckToken, Appended, LogError};
+use thalweg_log::{AckToken, Appended, LogError, Offset};
 
 use super::append_times::{AppendTimes, BatchTimes};
 
@@ -168,8 +168,33 @@ impl Acks {
     pub fn add_search(&mut self, id: ReplyId, part_index: PartIndex) -> usize {
         let none = Err(LogError::UnknownPartition);
         self.add_query_result(id, part_index, none, false);
+        self.hold_last(id)
+    }
+
+    /// Makes a reply wait once more for the result that was added last, and returns its index.
+    pub fn hold_last(&mut self, id: ReplyId) -> usize {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         reply.wait_for_last() as usize
+    }
+
+    /// Stores the new log start offset of a tiered partition, for which a DeleteRecords or a mirror
+    /// append has waited.
+    pub fn deletion_finished(
+        &mut self,
+        id: ReplyId,
+        index: usize,
+        log_start: Result<Offset, LogError>,
+        out: &mut Outbox,
+    ) {
+        match self.replies.get_mut(&id).map(|reply| &mut reply.parts) {
+            Some(Parts::Queried(parts)) => parts[index].1 = log_start.map(QueryResult::LogStart),
+            Some(Parts::Produced(parts)) => {
+                let with_start = |it| log_start.map(|log_start| Appended { log_start, ..it });
+                parts[index].1 = parts[index].1.and_then(with_start);
+            }
+            None => {}
+        }
+        self.part_completed(id, None, out);
     }
 
     /// Stores the result of a search that `add_search` registered.
@@ -318,7 +343,6 @@ impl Acks {
 mod tests {
     use super::*;
     use thalweg_journal::JournalError;
-    use thalweg_log::Offset;
 
     fn appended(offset: i64) -> Result<Appended, LogError> {
         Ok(Appended {

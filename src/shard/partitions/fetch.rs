@@ -5,8 +5,9 @@ use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
 use thalweg_base::{ByteCount, ShardId};
-use thalweg_journal::{ENTRIES_PER_SLICE, ReadDone, Slice, StreamId};
+use thalweg_journal::{ENTRIES_PER_SLICE, JournalError, ReadDone, Slice, StreamId};
 use thalweg_log::{LogError, Offset, ReadPlan};
+use thalweg_tier::FetchLimits;
 use thalweg_wire::batch::BatchHeader;
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
@@ -18,7 +19,7 @@ use super::{ReplicaManager, wait_token, watch_token};
 const SORTED_BATCHES_MIN: usize = FETCH_BATCHES_MAX / 4;
 
 /// The state of a partition's read right after it was started.
-enum ReadState {
+pub(super) enum ReadState {
     Done(Result<FetchedPart, LogError>),
     Reading(FetchedPart),
 }
@@ -58,13 +59,17 @@ impl ReplicaManager {
                     batches_max = self.share_of(&plan, batches_left, part_count - index);
                     self.start_read(id, index, plan, batches_max, params.takes_stretches)
                 }
+                Err(LogError::Remote) if !params.is_journal_only => {
+                    turn.may_affect_storage = true;
+                    batches_max = batches_left;
+                    let limits = FetchLimits::new(batches_max, params.takes_stretches);
+                    self.read_remote((id, index), &part, limits)
+                }
                 Err(error) => ReadState::Done(Err(error)),
             };
             let (result, taken) = match state {
                 ReadState::Done(result) => {
-                    let batches = result
-                        .as_ref()
-                        .map_or(0, |part| part.batches.len() + part.stretch_weight);
+                    let batches = result.as_ref().map_or(0, FetchedPart::weight);
                     batches_left = batches_left.saturating_sub(batches);
                     let bytes = result.as_ref().map_or(0, FetchedPart::bytes) as u64;
                     found += bytes;
@@ -90,6 +95,9 @@ impl ReplicaManager {
         {
             self.fetch_counts.partitions += part_count;
             self.fetch_counts.cached_bytes += found;
+        }
+        if params.is_journal_only {
+            self.report_local_starts(&mut pending);
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         self.respond_or_await_reads(id, pending, turn);
@@ -167,7 +175,7 @@ impl ReplicaManager {
         })
     }
 
-    fn start_read(
+    pub(super) fn start_read(
         &mut self,
         id: PendingFetchId,
         index: usize,
@@ -220,6 +228,7 @@ impl ReplicaManager {
         };
         FetchedPart {
             plan: part.plan,
+            is_remote: part.is_remote,
             stretch_weight: stretch_weight(&batches),
             batches,
             aborted,
@@ -270,18 +279,22 @@ impl ReplicaManager {
         let Some(pending) = self.reads.fetches.get(&id) else {
             return;
         };
-        let has_forgotten =
-            |plan| self.partitions.count_aborted(plan, Some(until)) != (aborted, until);
-        let read = match (done.result, &pending.parts[index].1) {
-            // Retention, compaction or a deletion has removed aborted transactions during the read.
-            // Their records would pass for committed ones, so the client is to fetch again.
-            (Ok(_), Ok(fetched)) if has_forgotten(&fetched.plan) => Err(LogError::NotLeader),
-            (Ok(batches), Ok(fetched)) => Ok(self.with_batches(fetched.clone(), batches)),
-            (Err(error), Ok(fetched)) => {
-                Err(self.partitions.read_error(fetched.plan.stream, error))
-            }
-            (_, Err(error)) => Err(*error),
-        };
+        let (planned, is_journal_only) = (pending.parts[index].1.clone(), pending.is_journal_only);
+        let read = planned.and_then(|fetched| {
+            let counted = self.partitions.count_aborted(&fetched.plan, Some(until));
+            let error = match done.result {
+                Ok(batches) if counted == (aborted, until) => {
+                    return Ok(self.with_batches(fetched, batches));
+                }
+                // Retention, compaction or a deletion has removed aborted transactions during the
+                // read. Their records would pass for committed ones, so the client fetches again.
+                Ok(_) => LogError::NotLeader,
+                Err(error @ JournalError::OutOfRange) => error.into(),
+                Err(error) => return Err(self.partitions.read_error(fetched.plan.stream, error)),
+            };
+            let again = (!is_journal_only).then(|| self.read_again(fetched));
+            again.flatten().ok_or(error)
+        });
         let Some(pending) = self.reads.fetches.get_mut(&id) else {
             return;
         };
@@ -305,18 +318,19 @@ fn send_fetched(pending: PendingFetch<FetchedPart>, turn: &mut Turn) {
     turn.send(pending.requester, message);
 }
 
-fn without_records(plan: ReadPlan) -> FetchedPart {
+pub(super) fn without_records(plan: ReadPlan) -> FetchedPart {
     FetchedPart {
         plan,
         batches: Vec::new(),
         aborted: Vec::new(),
         stretch_weight: 0,
+        is_remote: false,
     }
 }
 
 /// Estimates `FetchedPart::stretch_weight` from the size of the first batch of each slice.
 #[inline]
-fn stretch_weight(slices: &[Slice]) -> usize {
+pub(super) fn stretch_weight(slices: &[Slice]) -> u32 {
     // The first slice is a single batch. A stretch has at least one record per batch.
     let long = slices
         .iter()
@@ -326,5 +340,5 @@ fn stretch_weight(slices: &[Slice]) -> usize {
         let size = BatchHeader::parse(&slice.payload).ok()?.size()?;
         (slice.payload.len() / size).checked_sub(1)
     };
-    long.filter_map(further_batches).sum::<usize>() / ENTRIES_PER_SLICE
+    (long.filter_map(further_batches).sum::<usize>() / ENTRIES_PER_SLICE) as u32
 }

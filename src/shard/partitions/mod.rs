@@ -21,6 +21,7 @@ mod query;
 mod reads;
 mod refusals;
 pub mod retention;
+mod tiered;
 mod topic_history;
 pub mod unverified;
 
@@ -39,6 +40,7 @@ use thalweg_log::{
 };
 use thalweg_replication::ShardStorage;
 use thalweg_runtime::{DiskDone, DiskOp};
+use thalweg_tier::Tiering;
 
 use acks::Acks;
 use budget::Budget;
@@ -47,6 +49,7 @@ pub use query::disk_use_of;
 use reads::Reads;
 use refusals::Refusals;
 use retention::Retention;
+use tiered::TieredRequests;
 use topic_history::TopicHistory;
 use unverified::Unverified;
 
@@ -129,11 +132,17 @@ pub struct ReplicaManager {
     compacted: Vec<Round>,
     /// Transactions that have ended in a partition, for the groups that committed offsets in them.
     pub decided: Vec<Decided>,
+    /// The remote records of the tiered partitions that this shard leads.
+    pub tiering: Tiering,
+    tiered: TieredRequests,
 }
 
 impl ReplicaManager {
-    pub fn new(journal: Journal, partitions: Partitions) -> Self {
+    /// Creates the manager of one of a node's `shards`.
+    pub fn new(journal: Journal, partitions: Partitions, shards: usize) -> Self {
         Self {
+            tiering: Tiering::new(journal.cache_bytes()),
+            tiered: TieredRequests::new(shards),
             journal,
             partitions,
             settled: Settled::default(),
@@ -278,7 +287,8 @@ impl ReplicaManager {
                     turn.send_shard_move(turn.shard_id, ShardMoveMessage::ReadBack(done))
                 }
                 Reader::Move => turn.send_shard_move(turn.shard_id, ShardMoveMessage::Read(done)),
-                Reader::Tier | Reader::Lag | Reader::Cleaner | Reader::Sorter | Reader::Scrub => {
+                Reader::Tier => self.tiering.on_journal_read(done),
+                Reader::Lag | Reader::Cleaner | Reader::Sorter | Reader::Scrub => {
                     unreachable!("the journal keeps the result of {:?}", done.token)
                 }
             }
@@ -374,8 +384,20 @@ impl ReplicaManager {
         }
     }
 
+    /// Returns when the partitions need a turn, unless an event comes first.
+    #[inline]
+    pub fn wake_at(&self, now: Ticks) -> Option<Ticks> {
+        if self.has_more_to_do() {
+            return Some(now);
+        }
+        match self.tiering.wake_at() {
+            None => self.journal.wake_at(),
+            Some(at) => Ticks::earliest([Some(at.max(now)), self.journal.wake_at()]),
+        }
+    }
+
     /// Returns true if there is work that the next turn can do without waiting for I/O.
-    pub fn has_more_to_do(&self) -> bool {
+    fn has_more_to_do(&self) -> bool {
         let has_long = !self.long_checks.is_empty() || !self.mirror_appends.is_empty();
         let long = has_long && !self.journal_is_busy;
         let more = self.has_more_to_stage || self.has_more_to_answer || long;
@@ -398,6 +420,7 @@ impl ReplicaManager {
             return;
         }
         self.failed = true;
+        self.fail_tiered(out);
         let stopped = LogError::Journal(JournalError::Stopped);
         for ack in self.partitions.abandon() {
             self.acks.failed(ack, stopped, out);

@@ -5,12 +5,14 @@
 
 use crate::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_journal::{ReadDone, StreamId};
-use thalweg_log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
+use thalweg_base::{Ticks, is_planted};
+use thalweg_journal::{ReadDone, Slice, StreamId};
+use thalweg_log::{Isolation, LogError, Offset, OffsetFound, OffsetPlan, OffsetSpec, RecordSearch};
 
 use super::ReplicaManager;
 use super::acks::ReplyId;
-use super::reads::{PendingSearch, ReadFor};
+use super::reads::{PendingSearch, QueryPlace, ReadFor};
+use super::tiered::QUERY_WAIT_MAX;
 
 /// A timestamp search within a batch that continues in the next turn.
 pub(super) struct LongSearch {
@@ -29,67 +31,109 @@ impl ReplicaManager {
         }
     }
 
-    /// Answers a query whose offset is known, and searches the journal for any other.
+    /// Returns the log start offset of a partition of this shard, if it is known.
+    pub fn known_log_start(&self, stream: StreamId) -> Option<Offset> {
+        self.partitions.log_start(stream)?.known()
+    }
+
+    /// Answers a query whose offset is known, and starts the search for any other. The request
+    /// waits for the object store at most until `until`.
     pub(super) fn find_offset(
         &mut self,
-        reply: ReplyId,
+        (reply, until): (ReplyId, Ticks),
         part: &QueryPart,
-        request: ListOffsetsQuery,
+        query: ListOffsetsQuery,
         out: &mut Outbox,
     ) {
-        let ListOffsetsQuery {
-            spec,
-            isolation,
-            claimed,
-        } = request;
-        let plan = self
-            .partitions
-            .plan_offset(part.stream, spec, isolation, claimed);
-        let found = match plan {
-            Ok(OffsetPlan::Search(plan)) => {
-                let query = PendingSearch {
+        let found = match self.plan_offset(part.stream, query) {
+            Ok(OffsetPlan::Known(found)) => Ok(QueryResult::Offset(found)),
+            Ok(OffsetPlan::Search(_)) | Err(LogError::Remote) => {
+                let place = QueryPlace {
                     reply,
                     index: self.acks.add_search(reply, part.place),
-                    search: self.partitions.start_search(plan),
+                    until: until.min(self.acks.now + QUERY_WAIT_MAX),
                 };
-                self.search(query, out);
+                self.answer_offset(part.stream, place, query, out);
                 return self.continue_searches(out);
             }
-            Ok(OffsetPlan::Known(found)) => Ok(QueryResult::Offset(found)),
             Err(error) => Err(error),
         };
         self.acks.add_query_result(reply, part.place, found, false);
     }
 
-    fn search(&mut self, query: PendingSearch, out: &mut Outbox) {
-        let token = self.reads.next_read();
+    fn plan_offset(&self, stream: StreamId, it: ListOffsetsQuery) -> Result<OffsetPlan, LogError> {
+        match it.is_journal_only {
+            true => (self.partitions).plan_local_offset(stream, it.spec, it.isolation, it.claimed),
+            false => (self.partitions).plan_offset(stream, it.spec, it.isolation, it.claimed),
+        }
+    }
+
+    /// Plans a query that its reply waits for.
+    pub(super) fn answer_offset(
+        &mut self,
+        stream: StreamId,
+        place: QueryPlace,
+        query: ListOffsetsQuery,
+        out: &mut Outbox,
+    ) {
+        match self.plan_offset(stream, query) {
+            Ok(OffsetPlan::Known(found)) => self.finish_query(place, Ok(found), out),
+            Ok(OffsetPlan::Search(plan)) => {
+                let search = self.partitions.start_search(plan);
+                self.search(PendingSearch { place, search }, out);
+            }
+            Err(LogError::Remote) => self.wait_for_log_start(stream, place, query, out),
+            Err(error) => self.finish_query(place, Err(error), out),
+        }
+    }
+
+    pub(super) fn finish_query(
+        &mut self,
+        place: QueryPlace,
+        found: Result<OffsetFound, LogError>,
+        out: &mut Outbox,
+    ) {
+        let found = found.map(QueryResult::Offset);
+        (self.acks).search_finished(place.reply, place.index, found, out);
+    }
+
+    pub(super) fn search(&mut self, query: PendingSearch, out: &mut Outbox) {
         self.budget.note_search();
+        if self.is_remote_search(&query.search) {
+            return self.search_remote(query, out);
+        }
+        let token = self.reads.next_read();
         match self.journal.search(query.search.plan().request(token)) {
             Some(done) => self.search_finished(query, done, out),
             None => self.reads.started(token, ReadFor::Offset(Box::new(query))),
         }
     }
 
-    /// Queues the batch that the journal has found for `continue_searches`.
+    /// Handles the result of a journal search.
     pub(super) fn search_finished(
         &mut self,
         query: PendingSearch,
         done: ReadDone,
         out: &mut Outbox,
     ) {
-        let plan = query.search.plan();
+        // The journal skips the records that have moved to the object store during its search.
+        if self.is_remote_search(&query.search) && !is_planted("a search is not planned again") {
+            return self.search(query, out);
+        }
         match done.result {
-            Ok(slices) => {
-                let bytes_max = self.partitions.decompressed_bytes_max().as_usize();
-                let batch = plan.look_into_within(slices.first(), bytes_max);
-                self.long_searches.push_back(LongSearch { query, batch });
-            }
+            Ok(slices) => self.look_into(query, slices.first()),
             Err(error) => {
-                let error = self.partitions.read_error(plan.stream, error);
-                self.acks
-                    .search_finished(query.reply, query.index, Err(error), out);
+                let error = (self.partitions).read_error(query.search.plan().stream, error);
+                self.finish_query(query.place, Err(error), out);
             }
         }
+    }
+
+    /// Queues the batch that a search has found for `continue_searches`.
+    pub(super) fn look_into(&mut self, query: PendingSearch, found: Option<&Slice>) {
+        let bytes_max = self.partitions.decompressed_bytes_max().as_usize();
+        let batch = query.search.plan().look_into_within(found, bytes_max);
+        self.long_searches.push_back(LongSearch { query, batch });
     }
 
     /// Continues the searches within batches until the turn's budget is spent. The search that
@@ -110,9 +154,7 @@ impl ReplicaManager {
                 self.search(query, out);
                 continue;
             };
-            let found = Ok(QueryResult::Offset(found));
-            self.acks
-                .search_finished(query.reply, query.index, found, out);
+            self.finish_query(query.place, Ok(found), out);
         }
     }
 }

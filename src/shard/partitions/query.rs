@@ -85,8 +85,25 @@ impl ReplicaManager {
                     let refused = Err(LogError::NotLeader);
                     (self.acks).add_query_result(pending.reply, part.place, refused, false);
                 } else {
-                    self.find_offset(pending.reply, &part, request, &mut turn.outbox);
+                    self.find_offset(
+                        (pending.reply, pending.until),
+                        &part,
+                        request,
+                        &mut turn.outbox,
+                    );
                 }
+                continue;
+            }
+            if let PartitionQuery::DeleteRecords { before } = part.query
+                && self.partitions.is_tiered(part.stream)
+            {
+                self.delete_tiered(
+                    pending.reply,
+                    &part,
+                    before,
+                    pending.until,
+                    &mut turn.outbox,
+                );
                 continue;
             }
             let (found, waits) = match turn.now.ticks < pending.until {
@@ -115,10 +132,13 @@ impl ReplicaManager {
             PartitionQuery::Producers => partitions
                 .producers(stream, now)
                 .map(QueryResult::Producers),
-            PartitionQuery::Facts => partitions
-                .facts(&self.journal, stream)
-                .map(|facts| QueryResult::Facts(facts, self.journal.disk_space()))
-                .ok_or_else(|| self.partitions.missing(stream)),
+            PartitionQuery::Facts => {
+                let remote = self.tiering.remote_bytes(stream, partitions);
+                let remote = remote.map(|known| known.map_or(-1, u64::cast_signed));
+                (partitions.facts(&self.journal, stream))
+                    .map(|facts| QueryResult::Facts(facts, self.journal.disk_space(), remote))
+                    .ok_or_else(|| partitions.missing(stream))
+            }
             PartitionQuery::ListSetAside => {
                 let copies = partitions.set_aside_after(&self.journal, stream);
                 Ok(QueryResult::SetAside {

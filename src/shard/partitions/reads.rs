@@ -24,6 +24,8 @@ pub struct PendingFetch<P> {
     pub missing: usize,
     /// Whether the fetch has also registered a wait, so that `Woken` will follow.
     pub waits: bool,
+    /// See `ShardFetch::is_journal_only`.
+    pub is_journal_only: bool,
     /// When the reads began.
     pub since: Ticks,
 }
@@ -36,6 +38,7 @@ impl<P> PendingFetch<P> {
             parts: Vec::with_capacity(part_count),
             missing: 0,
             waits: false,
+            is_journal_only: false,
             since: now,
         }
     }
@@ -55,11 +58,20 @@ pub enum ReadFor {
     Offset(Box<PendingSearch>),
 }
 
-/// One partition's search by timestamp, and the index of its query in the reply.
+/// Where the result of a query goes that is not answered at once.
+#[derive(Clone, Copy, Debug)]
+pub struct QueryPlace {
+    pub reply: ReplyId,
+    /// The index of the query in the reply.
+    pub index: usize,
+    /// The end of its wait for the object store.
+    pub until: Ticks,
+}
+
+/// One partition's search by timestamp.
 #[derive(Debug)]
 pub struct PendingSearch {
-    pub reply: ReplyId,
-    pub index: usize,
+    pub place: QueryPlace,
     pub search: OffsetSearch,
 }
 

@@ -48,7 +48,9 @@ impl SharePartitionManager {
             if fetch.replies[index].failed.is_some() {
                 continue;
             }
-            partition.trim(facts.log_start.0);
+            if let Some(start) = replicas.known_log_start(part.stream) {
+                partition.trim(start.0);
+            }
             // The offset can exceed the log end if unflushed records were lost.
             let from = partition.next().filter(|from| *from <= facts.end.0);
             parts.extend(from.map(|from| FetchPart {
@@ -72,6 +74,7 @@ impl SharePartitionManager {
             wait: fetch.request.waits.then_some(WAIT),
             watch: None,
             is_in_rack: false,
+            is_journal_only: false,
             takes_stretches: false,
         };
         let token = turn.next_token(TokenOwner::SharePartitions);

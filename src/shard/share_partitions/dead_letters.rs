@@ -26,6 +26,8 @@ const COPIED_BYTES: usize = 256 << 10;
 const UNPACKED_BYTES: usize = 16 << 20;
 /// The delay before a failed dead-letter write is retried.
 const RETRY_BACKOFF: Span = Span::seconds(1);
+/// The delay before records that are being loaded from the object store are read again.
+const LOADING_BACKOFF: Span = Span::millis(200);
 
 /// A record's key and value.
 type Copied = (Option<bytes::Bytes>, Option<bytes::Bytes>);
@@ -85,6 +87,10 @@ impl SharePartitionManager {
             return;
         };
         let fetched = parts.iter().find_map(|(_, result)| result.as_ref().ok());
+        if fetched.is_some_and(|it| it.is_remote && it.batches.is_empty()) {
+            self.dlq_writes.remove(&token);
+            return self.retry_dead_letters(&key, LOADING_BACKOFF, turn);
+        }
         let copies = fetched.map_or_else(BTreeMap::new, |it| copies_of(it, range));
         self.send_dead_letters(&key, token, &copies, turn);
     }
@@ -139,11 +145,17 @@ impl SharePartitionManager {
             self.persist(&key, turn);
             self.wake_members(&key, turn);
         } else {
-            let at = turn.now.ticks + RETRY_BACKOFF;
-            state.dlq.retry_at = Some(at);
-            self.alarm.set(Some(at), turn);
+            self.retry_dead_letters(&key, RETRY_BACKOFF, turn);
         }
         self.close_if_idle(&key);
+    }
+
+    fn retry_dead_letters(&mut self, key: &Key, backoff: Span, turn: &mut Turn) {
+        if let Some(state) = self.partitions.get_mut(key) {
+            let at = turn.now.ticks + backoff;
+            (state.dlq.in_flight, state.dlq.retry_at) = (None, Some(at));
+            self.alarm.set(Some(at), turn);
+        }
     }
 }
 

@@ -237,20 +237,24 @@ impl SharePartitionManager {
             ShareResponse::Read(Ok((state_epoch, saved))) => {
                 let facts = replicas.partitions.facts(&replicas.journal, key.1);
                 let config = self.config.of(&key.0);
-                match (facts, config.offset_reset) {
-                    (Some(_), ShareOffsetReset::Ago(ms)) if saved.start < 0 => {
+                let begin = match config.offset_reset {
+                    ShareOffsetReset::Latest => {
+                        facts.map(|it| it.high_watermark).ok_or(OffsetSpec::Latest)
+                    }
+                    ShareOffsetReset::Earliest => {
+                        replicas.known_log_start(key.1).ok_or(OffsetSpec::Earliest)
+                    }
+                    ShareOffsetReset::Ago(ms) => {
+                        Err(OffsetSpec::Time(turn.now.wall.0.saturating_sub(ms)))
+                    }
+                };
+                match (facts, begin) {
+                    (Some(_), Err(spec)) if saved.start < 0 => {
                         state.state_epoch = state_epoch;
-                        let at = turn.now.wall.0.saturating_sub(ms);
-                        self.query_start_offset(&key, OffsetSpec::Time(at), turn);
-                        return;
+                        return self.query_start_offset(&key, spec, turn);
                     }
                     (Some(facts), begin) => {
-                        let begin = match begin {
-                            ShareOffsetReset::Earliest => facts.log_start,
-                            ShareOffsetReset::Latest | ShareOffsetReset::Ago(_) => {
-                                facts.high_watermark
-                            }
-                        };
+                        let begin = begin.unwrap_or(facts.high_watermark);
                         state.open(state_epoch, saved, begin, &config.rules);
                         Ok(())
                     }

@@ -1,4 +1,5 @@
-//! Start offset lookup by timestamp, for `share.auto.offset.reset=by_duration`.
+//! The lookup of a group's start offset: by timestamp, for `share.auto.offset.reset=by_duration`,
+//! or the log start offset of a tiered partition that is not loaded yet.
 
 use crate::message::{
     AcquireError, ListOffsetsQuery, PartitionQuery, QueryPart, QueryResult, Results, ShardQuery,
@@ -23,6 +24,7 @@ impl SharePartitionManager {
             spec,
             isolation: Isolation::ReadUncommitted,
             claimed: None,
+            is_journal_only: false,
         });
         let part = QueryPart {
             place: part_index(0),

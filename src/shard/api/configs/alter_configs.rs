@@ -10,10 +10,10 @@ use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
 use crate::api::fields::Encoded;
 use crate::api::proposal::ProposalCall;
+use crate::api::topics::tiering::complete_tiering;
 use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
-use crate::metadata::MetadataCopy;
 use thalweg_admin::alteration::{Alterable, edits, replacement};
 use thalweg_admin::loggers::{LoggerEdit, logger_edits};
 use thalweg_admin::{AdminError, ResourceKind};
@@ -109,7 +109,7 @@ impl Shard {
                     Quoted(&name)
                 )))
             } else {
-                check_alteration(&self.metadata, alteration, &mut memory)
+                self.check_alteration(alteration, &mut memory)
             };
             let command = alteration.map(|alteration| match alteration {
                 _ if validate_only => None,
@@ -126,6 +126,29 @@ impl Shard {
         }
         call.config_memory = Some(memory.taken);
         self.propose(commands, Proposer::AlterConfigs(Box::new(call)));
+    }
+
+    /// Completes a command, and validates it against this shard's copy of the metadata. The
+    /// controller decides.
+    fn check_alteration(
+        &mut self,
+        alteration: Result<Alteration, AdminError>,
+        memory: &mut ConfigMemory,
+    ) -> Result<Alteration, ApiError> {
+        let mut alteration = alteration.map_err(|error| ApiError::from(&error))?;
+        let (Alteration::Command(command), Some(image)) = (&mut alteration, self.metadata.image())
+        else {
+            return Ok(alteration);
+        };
+        complete_tiering(command, (&self.config, &self.metadata), || {
+            self.turn.new_topic_id()
+        })?;
+        match image.decide(command).map_err(|it| ApiError::from(&it)) {
+            // Changing nothing is not an error.
+            Err(error) if error.code.is_none() => Ok(alteration),
+            Err(error) => Err(error),
+            Ok(change) => memory.take(image, &change.kind).map(|()| alteration),
+        }
     }
 }
 
@@ -150,24 +173,6 @@ fn resource_key(config: &ShardConfig, kind: i8, name: &StrBytes) -> (i8, StrByte
         None => name.clone(),
     };
     (kind, name)
-}
-
-/// Validates a command against this shard's copy of the metadata. The controller decides.
-fn check_alteration(
-    metadata: &MetadataCopy,
-    alteration: Result<Alteration, AdminError>,
-    memory: &mut ConfigMemory,
-) -> Result<Alteration, ApiError> {
-    let alteration = alteration.map_err(|error| ApiError::from(&error))?;
-    let (Alteration::Command(command), Some(image)) = (&alteration, metadata.image()) else {
-        return Ok(alteration);
-    };
-    match image.decide(command).map_err(|it| ApiError::from(&it)) {
-        // Changing nothing is not an error.
-        Err(error) if error.code.is_none() => Ok(alteration),
-        Err(error) => Err(error),
-        Ok(change) => memory.take(image, &change.kind).map(|()| alteration),
-    }
 }
 
 impl AlterConfigsCall {

@@ -268,7 +268,7 @@ impl Part {
         match &self.outcome {
             Outcome::Read(fetched) => FetchTotals {
                 bytes: fetched.bytes(),
-                batches: fetched.batches.len() + fetched.stretch_weight,
+                batches: fetched.weight(),
                 more: usize::from(fetched.has_more()),
                 left_out: usize::from(fetched.has_more() && fetched.batches.is_empty()),
                 failed: 0,

@@ -282,6 +282,7 @@ impl Shard {
             wait,
             watch,
             is_in_rack: call.rack.is_local(),
+            is_journal_only: call.any_replica && !call.rack.is_local(),
             takes_stretches: true,
         };
         self.turn.send_fetch(owner, token, request);

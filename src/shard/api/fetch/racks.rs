@@ -107,6 +107,10 @@ impl Shard {
             let (ClientRack::Remote(rack), Ok(fetched)) = (&mut call.rack, &*result) else {
                 continue;
             };
+            // Only the leader reads the object store.
+            if fetched.is_remote {
+                continue;
+            }
             let (part, plan) = (&call.parts[part_index.0 as usize], fetched.plan);
             let (name, id) = &call.topics[part.topic];
             let view = self.view();

@@ -33,7 +33,7 @@ impl Shard {
     ) {
         let mut response = describe_nodes(&self.view(), context, &request);
         if request.unknown_tagged_fields.contains_key(&CLEANUP_HOLDS) {
-            let mut holds = BTreeMap::from(self.cleanup_holds());
+            let mut holds = BTreeMap::from_iter(self.cleanup_holds());
             holds.retain(|_, text| text.is_some());
             let json = serde_json::json!(holds).to_string();
             (response.unknown_tagged_fields).insert(CLEANUP_HOLDS, json.into());

@@ -10,7 +10,7 @@ use thalweg_base::limits::QUERIED_PARTITIONS_MAX;
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_cluster::{Metadata, PartitionLocation, Topic};
 use thalweg_runtime::DiskSpace;
-use thalweg_wire::codes::{DISK_USE, LOG_END_OFFSET, SET_ASIDE};
+use thalweg_wire::codes::{DISK_USE, LOG_END_OFFSET, REMOTE_BYTES, SET_ASIDE};
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -89,7 +89,7 @@ pub(super) fn response(
     let mut dirs = log_dirs(view, space, &call.topics);
     for part in call.parts {
         let (topic, index, owner) = (part.topic, part.index, part.owner);
-        let Ok(QueryResult::Facts(facts, space)) = part.into_outcome() else {
+        let Ok(QueryResult::Facts(facts, space, remote_bytes)) = part.into_outcome() else {
             continue;
         };
         let Some(dir) = dirs.iter_mut().find(|dir| dir.has(owner)) else {
@@ -102,6 +102,10 @@ pub(super) fn response(
             let end = facts.end.0.to_be_bytes().to_vec();
             let tags = &mut partition.unknown_tagged_fields;
             tags.insert(LOG_END_OFFSET, end.into());
+        }
+        if let Some(bytes) = remote_bytes.filter(|_| version >= TAGS_SINCE) {
+            let tags = &mut partition.unknown_tagged_fields;
+            tags.insert(REMOTE_BYTES, bytes.to_be_bytes().to_vec().into());
         }
         dir.topics[topic].partitions.push(partition);
         dir.space = dir.space.or(space);

@@ -8,6 +8,7 @@ use crate::api::error::ApiError;
 use crate::api::fields::{Encoded, isolation, leader_epoch};
 use crate::machine::Shard;
 use crate::message::{ListOffsetsQuery, PartitionQuery, QueryResult, RequestContext};
+use thalweg_base::Span;
 use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
 use thalweg_log::{Isolation, OffsetSpec};
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
@@ -33,6 +34,7 @@ struct RequestItems {
     duplicates: BTreeMap<(TopicName, i32), bool>,
     isolation: Isolation,
     version: i16,
+    is_journal_only: bool,
     topics: vec::IntoIter<ListOffsetsTopic>,
     topic: TopicName,
     /// The remaining partitions of the current topic.
@@ -54,7 +56,7 @@ impl Iterator for RequestItems {
         Some(
             match self.duplicates.get_mut(&(self.topic.clone(), index)) {
                 None => {
-                    let lookup = offset_lookup(&partition, self.isolation, self.version);
+                    let lookup = self.offset_lookup(&partition);
                     QueryItem::Partition(index, lookup.map(PartitionQuery::Offset))
                 }
                 Some(true) => QueryItem::Repeated,
@@ -67,6 +69,25 @@ impl Iterator for RequestItems {
     }
 }
 
+impl RequestItems {
+    fn offset_lookup(
+        &self,
+        partition: &ListOffsetsPartition,
+    ) -> Result<ListOffsetsQuery, ApiError> {
+        let early = |(special, since): &(i64, i16)| {
+            *special == partition.timestamp && self.version < *since
+        };
+        let spec = OffsetSpec::from_wire(partition.timestamp);
+        let spec = spec.filter(|_| !SPECIAL_SINCE.iter().any(early));
+        Ok(ListOffsetsQuery {
+            spec: spec.ok_or(ApiError::code_only(ErrorCode::UnsupportedVersion))?,
+            isolation: self.isolation,
+            claimed: leader_epoch(partition.current_leader_epoch),
+            is_journal_only: self.is_journal_only,
+        })
+    }
+}
+
 impl Shard {
     pub(in crate::api) fn list_offsets(
         &mut self,
@@ -74,7 +95,9 @@ impl Shard {
         request: ListOffsetsRequest,
     ) {
         let count = request.topics.iter().map(|it| it.partitions.len()).sum();
+        let any_replica = request.replica_id.0 == DEBUGGING_REPLICA_ID;
         let items = RequestItems {
+            is_journal_only: any_replica,
             duplicates: find_duplicates(&request),
             isolation: isolation(request.isolation_level),
             version: context.to.version,
@@ -83,7 +106,11 @@ impl Shard {
             partitions: Vec::new().into_iter(),
         };
         let mut call = QueryCall::new(context, QueryKind::Offsets).with_capacity(count);
-        call.any_replica = request.replica_id.0 == DEBUGGING_REPLICA_ID;
+        call.any_replica = any_replica;
+        // The timeout limits the wait for the object store (KIP-1075).
+        if request.timeout_ms > 0 {
+            call.until = context.since + Span::millis(request.timeout_ms.unsigned_abs().into());
+        }
         self.start_query(call, items);
     }
 }
@@ -132,19 +159,4 @@ fn find_duplicates(request: &ListOffsetsRequest) -> BTreeMap<(TopicName, i32), b
     duplicates
         .map(|pair| ((pair[0].0.clone(), pair[0].1), false))
         .collect()
-}
-
-fn offset_lookup(
-    partition: &ListOffsetsPartition,
-    isolation: Isolation,
-    version: i16,
-) -> Result<ListOffsetsQuery, ApiError> {
-    let early = |(special, since): &(i64, i16)| *special == partition.timestamp && version < *since;
-    let spec = OffsetSpec::from_wire(partition.timestamp);
-    let spec = spec.filter(|_| !SPECIAL_SINCE.iter().any(early));
-    Ok(ListOffsetsQuery {
-        spec: spec.ok_or(ApiError::code_only(ErrorCode::UnsupportedVersion))?,
-        isolation,
-        claimed: leader_epoch(partition.current_leader_epoch),
-    })
 }

@@ -63,7 +63,8 @@ pub struct QueryCall {
     pub parts: Vec<Part>,
     /// Whether the request is so large that its connection is paused until the response.
     pub pauses_connection: bool,
-    /// The request's deadline. Only DeleteRecords waits, for replication.
+    /// The request's deadline. DeleteRecords waits for replication, and both it and ListOffsets
+    /// for the object store.
     pub until: Ticks,
     /// Whether followers serve this query too (`DEBUGGING_REPLICA_ID`).
     pub any_replica: bool,

@@ -2,6 +2,7 @@
 //! applied it.
 
 use super::memory::TopicMemory;
+use super::tiering::complete_tiering;
 use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
 use crate::api::fields::{WithError, dedup_by_name, text_of};
@@ -81,7 +82,8 @@ pub(in crate::api) fn create_topic_command(
     let brokers = metadata.brokers().count();
     site.nodes = context.map_or(site.nodes, |it| it.listed.max(brokers) as u16);
     let command = creation(topic, id, site, context);
-    let command = command.map_err(|error| ApiError::from(&error))?;
+    let mut command = command.map_err(|error| ApiError::from(&error))?;
+    complete_tiering(&mut command, (view.config, view.metadata), || id)?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
     // The second client that creates a topic must get TOPIC_ALREADY_EXISTS from the controller.

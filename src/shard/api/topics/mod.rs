@@ -11,3 +11,4 @@ pub mod internal_topics;
 pub mod memory;
 pub mod reassignments;
 mod steps;
+pub mod tiering;

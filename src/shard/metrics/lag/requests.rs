@@ -69,7 +69,9 @@ impl Shard {
             if !is_serving || may_be_deposed && replicas.partitions.is_shared(query.stream) {
                 return None;
             }
-            replicas.partitions.backlog(&mut replicas.journal, *query)
+            let (log, now) = (&mut replicas.partitions, self.turn.now.ticks);
+            let local = log.backlog(&mut replicas.journal, *query);
+            (replicas.tiering).complete_backlog(query.stream, local, log, now)
         });
         backlogs.collect()
     }

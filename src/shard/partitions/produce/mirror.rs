@@ -8,13 +8,15 @@ use crate::partitions::ReplicaManager;
 use crate::partitions::acks::ReplyId;
 use crate::turn::Turn;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
-use thalweg_base::{Now, ShardId};
+use thalweg_base::{Now, ShardId, Ticks};
 use thalweg_journal::JournalError;
 use thalweg_log::{Append, LogError, MirrorProgress};
 
 /// The partitions of a request that are not completely staged.
 pub struct PendingMirror {
     reply: ReplyId,
+    /// The request deadline.
+    until: Ticks,
     parts: VecDeque<MirrorPart>,
     /// The progress of the first part.
     progress: Option<MirrorProgress>,
@@ -26,6 +28,7 @@ impl ReplicaManager {
         let count = message.parts.len();
         self.mirror_appends.push_back(PendingMirror {
             reply: (self.acks).open(requester, message.token, count, message.until),
+            until: message.until,
             parts: message.parts.into(),
             progress: None,
         });
@@ -39,7 +42,7 @@ impl ReplicaManager {
         }
         let mut budget = PRODUCE_BYTES_PER_TURN_MAX.as_usize();
         while let Some(mut pending) = self.mirror_appends.pop_front() {
-            if !self.stage_mirror_parts(&mut pending, &mut budget, turn.now) {
+            if !self.stage_mirror_parts(&mut pending, &mut budget, turn) {
                 return self.mirror_appends.push_front(pending);
             }
             self.acks.close(pending.reply, &mut turn.outbox);
@@ -51,8 +54,9 @@ impl ReplicaManager {
         &mut self,
         pending: &mut PendingMirror,
         budget: &mut usize,
-        now: Now,
+        turn: &mut Turn,
     ) -> bool {
+        let now = turn.now;
         while let Some(part) = pending.parts.front() {
             if *budget == 0 {
                 return false;
@@ -83,6 +87,11 @@ impl ReplicaManager {
             }
             self.note_full(result.as_ref().err());
             (self.acks).add(pending.reply, part.place, result, result.is_ok());
+            let deletion = self.partitions.mirrored_deletion(part.stream, &part.append);
+            if let Some(end) = deletion.filter(|_| result.is_ok()) {
+                let held = (pending.reply, self.acks.hold_last(pending.reply));
+                self.await_deletion(held, part.stream, end, pending.until, &mut turn.outbox);
+            }
             pending.progress = None;
             pending.parts.pop_front();
         }

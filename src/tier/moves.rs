@@ -1,0 +1,328 @@
+//! Rule 3: the leader uploads consecutive ranges of its partition, and trims them in order.
+//!
+//! It trims only what it has itself uploaded since its load. A listed object proves nothing, since
+//! it may hold other records than this log, or be superseded by a marker.
+//!
+//! A shard builds one object at a time, for its due partitions in turn.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::builder::{ObjectBuilder, ObjectContent};
+use super::key::DataObject;
+use super::retention::local_bytes_in;
+use super::store::{Kind, Purpose};
+use super::tiering::{Context, RemotePartition, Tiering, state_of};
+use thalweg_base::{ByteCount, Span, is_planted};
+use thalweg_journal::{Journal, JournalError, ReadDone, ReadRequest, Slice, StreamId, TIER_READ};
+use thalweg_log::{Leadership, LogError, Offset, TopicConfig};
+
+const OBJECT_BYTES_MAX: usize = 16 << 20;
+/// The objects of a shard that are complete and not yet trimmed.
+const UPLOADS_MAX: usize = 4;
+/// The limits of one journal read. Its batches are copied in one turn.
+const READ_BYTES_MAX: usize = 512 << 10;
+const READ_ENTRIES_MAX: usize = 2_048;
+/// The delay of a trim for which the journal has no capacity.
+pub(super) const JOURNAL_RETRY_WAIT: Span = Span::millis(20);
+/// A partition without other replicas records a gap once this many moves have failed at it. A read
+/// can fail for a passing reason, and the trim would then delete the only copy.
+const DAMAGED_READS_MIN: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    /// The partitions that may have an object to build.
+    queue: VecDeque<Leadership>,
+    reading: Option<Reading>,
+    /// In the order of their offsets, for each partition.
+    uploads: VecDeque<Upload>,
+    pub uploaded_bytes: u64,
+}
+
+/// The object that is being built.
+#[derive(Debug)]
+struct Reading {
+    leadership: Leadership,
+    builder: ObjectBuilder,
+    /// No entry that ends above this offset is added.
+    until: Offset,
+    is_in_flight: bool,
+    /// The result of the last journal read, until the next step.
+    result: Option<Result<Vec<Slice>, JournalError>>,
+}
+
+#[derive(Debug)]
+struct Upload {
+    leadership: Leadership,
+    object: DataObject,
+    /// `None` once the store has confirmed the upload.
+    content: Option<Arc<ObjectContent>>,
+    is_in_flight: bool,
+}
+
+/// What follows a journal read.
+enum Next {
+    Read,
+    Finish,
+    /// The object ends before records that cannot be read now.
+    FinishAndWait,
+}
+
+impl Moves {
+    pub fn memory_bytes(&self) -> usize {
+        let unstored = self.uploads.iter().filter(|it| it.content.is_some());
+        let building = self.reading.as_ref().map_or(0, |it| it.builder.bytes());
+        building + unstored.map(|it| it.object.bytes as usize).sum::<usize>()
+    }
+
+    pub fn on_uploaded(&mut self, leadership: Leadership, first: Offset, is_stored: bool) {
+        let is_meant = |it: &&mut Upload| it.leadership == leadership && it.object.first == first;
+        if let Some(upload) = self.uploads.iter_mut().find(is_meant) {
+            upload.is_in_flight = false;
+            if is_stored || is_planted("a failed upload is trimmed") {
+                upload.content = None;
+                self.uploaded_bytes += u64::from(upload.object.bytes);
+            }
+        }
+    }
+}
+
+impl RemotePartition {
+    /// Returns the bytes from `first` on that are to move now: none until they fill an object of
+    /// `object_bytes`, unless the move is forced.
+    pub fn due_bytes(&self, first: Offset, object_bytes: usize, journal: &Journal) -> Option<u64> {
+        let due = self.due.filter(|due| first < due.until)?;
+        let bytes = local_bytes_in(journal, self.leadership.stream, first..due.until);
+        (due.is_forced || bytes >= object_bytes as u64).then_some(bytes)
+    }
+}
+
+impl Tiering {
+    /// Handles the result of a journal read with the token `TIER_READ`.
+    pub fn on_journal_read(&mut self, done: ReadDone) {
+        let reading = self.moves.reading.as_mut().expect("it awaits the read");
+        (reading.is_in_flight, reading.result) = (false, Some(done.result));
+        self.wake();
+    }
+
+    /// Returns the size of a full object. The memory suffices to build one while another uploads.
+    pub(super) fn object_bytes(&self, config: &TopicConfig) -> usize {
+        let configured = config.segment_bytes.min(OBJECT_BYTES_MAX as u64) as usize;
+        configured.min(self.share / 2).max(1)
+    }
+
+    /// Queues a validated partition for its next object, if it may have one.
+    pub(super) fn queue_move(&mut self, stream: StreamId) {
+        let partition = state_of(&mut self.partitions, stream);
+        if partition.due.is_some() && !std::mem::replace(&mut partition.is_queued, true) {
+            self.moves.queue.push_back(partition.leadership);
+            self.wake();
+        }
+    }
+
+    pub(super) fn advance_moves(&mut self, context: &mut Context<'_>) {
+        self.trim_uploaded(context);
+        self.continue_object(context);
+        if self.moves.reading.is_none() {
+            self.begin_object(context);
+        }
+        self.read_journal(context.journal);
+        for upload in &mut self.moves.uploads {
+            if let Some(content) = upload.content.as_ref().filter(|_| !upload.is_in_flight)
+                && self.store.may_start(Kind::Upload, context.now)
+            {
+                upload.is_in_flight = true;
+                let purpose = Purpose::Upload(upload.leadership, upload.object.first);
+                self.store.start(purpose, content.put(), context.now);
+                let (bytes, rate) = (upload.object.bytes.into(), self.settings.copy_rate);
+                self.store.pace(Kind::Upload, bytes, rate, context.now);
+            }
+        }
+    }
+
+    /// Trims the confirmed uploads that no unconfirmed one of their partition precedes, and drops
+    /// those of leaderships that have ended.
+    fn trim_uploaded(&mut self, context: &mut Context<'_>) {
+        for upload in std::mem::take(&mut self.moves.uploads) {
+            let (leadership, object) = (upload.leadership, upload.object);
+            if !self.is_current(leadership, context.log) {
+                // The memory of an upload in flight is still in use.
+                (self.moves.uploads).extend(upload.is_in_flight.then_some(upload));
+                continue;
+            }
+            let is_next = (self.moves.uploads.iter()).all(|it| it.leadership != leadership);
+            if upload.content.is_some() || !is_next {
+                self.moves.uploads.push_back(upload);
+                continue;
+            }
+            let trimmed = (context.log).trim_uploaded(context.journal, &leadership, object.end);
+            let partition = state_of(&mut self.partitions, leadership.stream);
+            if let (Ok(()), Some(loaded)) = (trimmed, partition.loaded_mut()) {
+                loaded.index.add_uploaded(object);
+                partition.local_start = loaded.index.end();
+                context.journal.note_change(leadership.stream);
+            } else {
+                self.store.wake_by(context.now + JOURNAL_RETRY_WAIT);
+                self.moves.uploads.push_back(upload);
+            }
+        }
+    }
+
+    /// Begins an object for the next partition that has one due, if the memory allows.
+    fn begin_object(&mut self, context: &mut Context<'_>) {
+        if self.moves.uploads.len() >= UPLOADS_MAX || self.survey.index_bytes() > self.share {
+            return;
+        }
+        while let Some(leadership) = self.moves.queue.pop_front() {
+            let config = context.log.config_of(leadership.stream);
+            let Some(config) = config.filter(|_| self.is_current(leadership, context.log)) else {
+                continue;
+            };
+            let (object_bytes, used) = (self.object_bytes(&config), self.moves.memory_bytes());
+            if used > 0 && used + object_bytes > self.share {
+                return self.moves.queue.push_front(leadership);
+            }
+            let partition = state_of(&mut self.partitions, leadership.stream);
+            partition.is_queued = false;
+            let built_end = partition.loaded().map_or(Offset(0), |it| it.built_end);
+            let first = built_end.max(partition.local_start);
+            let is_due = (partition.due_bytes(first, object_bytes, context.journal)).is_some();
+            let Some(due) = (partition.due).filter(|_| is_due && !config.tier.is_copy_disabled)
+            else {
+                continue;
+            };
+            if partition.loaded().is_none() {
+                self.request_load(leadership.stream, false, context.now);
+                continue;
+            }
+            self.moves.reading = Some(Reading {
+                leadership,
+                builder: ObjectBuilder::new(first, object_bytes),
+                until: due.until,
+                is_in_flight: false,
+                result: None,
+            });
+            return;
+        }
+    }
+
+    fn read_journal(&mut self, journal: &mut Journal) {
+        let Some(reading) = self.moves.reading.as_mut().filter(|it| !it.is_in_flight) else {
+            return;
+        };
+        reading.is_in_flight = true;
+        let done = journal.read(ReadRequest {
+            token: TIER_READ,
+            stream: reading.leadership.stream,
+            from: reading.builder.end.into(),
+            until: reading.until.into(),
+            bytes_max: ByteCount(reading.builder.free_bytes().min(READ_BYTES_MAX) as u64),
+            first_whole: true,
+            entries_max: READ_ENTRIES_MAX,
+        });
+        if let Some(done) = done {
+            self.on_journal_read(done);
+        }
+    }
+
+    /// Adds the result of the last read to its object, and queues the upload if that is complete.
+    fn continue_object(&mut self, context: &mut Context<'_>) {
+        let Some(mut reading) = self.moves.reading.take_if(|it| it.result.is_some()) else {
+            return;
+        };
+        let (leadership, stream) = (reading.leadership, reading.leadership.stream);
+        if !self.is_current(leadership, context.log) {
+            return;
+        }
+        let partition = state_of(&mut self.partitions, stream);
+        // A deletion has overtaken the object, so its aborted transactions may be forgotten.
+        if partition.local_start > reading.builder.first {
+            return self.queue_move(stream);
+        }
+        let next = match reading.result.take().expect("the read has ended") {
+            Ok(entries) => reading.add_entries(&entries, context),
+            Err(error) => reading.add_failure(error, partition, context),
+        };
+        let builder = &reading.builder;
+        match next {
+            Next::Read if builder.end < reading.until => {
+                self.moves.reading = Some(reading);
+                return;
+            }
+            Next::Read | Next::Finish if builder.first < builder.end => partition.held_since = None,
+            Next::Read | Next::Finish => partition.due = None,
+            Next::FinishAndWait => {
+                partition.due = None;
+                partition.held_since.get_or_insert(context.now);
+            }
+        }
+        if let Some(loaded) = partition
+            .loaded_mut()
+            .filter(|_| builder.first < builder.end)
+        {
+            let aborted = context.log.aborted_in(stream, builder.first..builder.end);
+            let aborted = aborted.into_iter();
+            let aborted = aborted.filter(|_| !is_planted("objects lack aborted transactions"));
+            let (object, content) = reading.builder.finish(loaded, aborted.collect());
+            loaded.built_end = object.end;
+            self.moves.uploads.push_back(Upload {
+                leadership,
+                object,
+                content: Some(Arc::new(content)),
+                is_in_flight: false,
+            });
+        }
+        self.queue_move(stream);
+    }
+}
+
+impl Reading {
+    fn add_entries(&mut self, entries: &[Slice], context: &Context<'_>) -> Next {
+        let mut added = 0;
+        while let Some(entry) = entries.get(added)
+            && Offset::from(entry.head.end()) <= self.until
+            && self.builder.push(entry)
+        {
+            added += 1;
+        }
+        let records_end = (context.log).records_end_in(self.leadership.stream, &entries[..added]);
+        self.builder.records_end = records_end.unwrap_or(self.builder.records_end);
+        match added > 0 && added == entries.len() {
+            true => Next::Read,
+            false => Next::Finish,
+        }
+    }
+
+    /// Records damage that cannot be repaired as a gap. Any other failure holds the move back.
+    fn add_failure(
+        &mut self,
+        error: JournalError,
+        partition: &mut RemotePartition,
+        context: &Context<'_>,
+    ) -> Next {
+        let (stream, next) = (self.leadership.stream, self.builder.end);
+        let (JournalError::Lost { first, end, .. }, Some(loaded)) = (error, partition.loaded_mut())
+        else {
+            return Next::FinishAndWait;
+        };
+        let (first, mut end) = (Offset::from(first), Offset::from(end).min(self.until));
+        if first > next && first < self.until {
+            self.until = first;
+            return Next::Read;
+        }
+        let earlier = loaded.damage.filter(|it| it.0 == next).map_or(0, |it| it.1);
+        loaded.damage = Some((next, earlier + 1));
+        let is_final = if context.log.is_shared(stream) {
+            let known = context.log.damaged_at(stream, first);
+            end = known.map_or(end, |known| known.end.min(end));
+            context.log.read_error(stream, error) != LogError::NotLeader
+        } else {
+            earlier + 1 >= DAMAGED_READS_MIN
+        };
+        if !(first..end).contains(&next) || !is_final && !is_planted("damage is moved unrepaired") {
+            return Next::FinishAndWait;
+        }
+        self.builder.push_gap(end);
+        Next::Read
+    }
+}

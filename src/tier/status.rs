@@ -1,0 +1,185 @@
+//! The periodic pass over a shard's tiered partitions: it loads those that have remote records,
+//! drops those that are no longer led here, and adds up the metrics.
+
+use std::collections::BTreeMap;
+
+use super::tiering::{Context, Tiering};
+use thalweg_base::{Span, Ticks};
+use thalweg_journal::StreamId;
+use thalweg_log::{Offset, Partitions};
+
+/// The partitions that one tick visits. With more, a pass takes several ticks.
+const VISITED_PER_TICK_MAX: usize = 4_096;
+/// The memory of a key that waits for its deletion.
+const OBSOLETE_KEY_BYTES: usize = 128;
+/// How long a partition's moves must have waited before that is reported. Shorter waits for a
+/// transaction or a repair are ordinary.
+const HELD_REPORTED_AFTER: Span = Span::seconds(900);
+
+/// A reason why records do not move to the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Hold {
+    /// The store is slow, down, or not the cluster's.
+    Store,
+    IndexMemory,
+    /// A transaction is open, or damage awaits its repair.
+    Records,
+}
+
+/// The holds that apply, each with its description and the way to end it.
+pub type Holds = BTreeMap<Hold, String>;
+
+/// The metrics of the tiered partitions that a shard leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    pub remote_bytes: u64,
+    /// The local bytes that are to move now.
+    pub due_bytes: u64,
+    /// The partitions whose log start offset is unknown.
+    pub unloaded_partitions: u64,
+    pub missing_ranges: u64,
+    pub errors: u64,
+    pub uploaded_bytes: u64,
+    pub fetched_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The partition at which the running pass continues.
+    next: Option<StreamId>,
+    running: Totals,
+    finished: Totals,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    status: Status,
+    index_bytes: usize,
+    /// The name of a partition whose moves have waited for long.
+    held: Option<String>,
+}
+
+impl Survey {
+    /// Returns the memory of the partitions' indexes, as of the last pass.
+    pub fn index_bytes(&self) -> usize {
+        self.finished.index_bytes
+    }
+}
+
+impl Hold {
+    pub const ALL: [Self; 3] = [Self::Store, Self::IndexMemory, Self::Records];
+
+    /// Returns the label `reason` of the metric `thalweg_cleanup_held`.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Store => "remote_store",
+            Self::IndexMemory => "remote_index_memory",
+            Self::Records => "remote_moves_wait",
+        }
+    }
+}
+
+impl Tiering {
+    /// Does the periodic work. Call every few seconds.
+    pub fn tick(&mut self, context: &mut Context<'_>) {
+        self.survey(context);
+        self.tick_downloads(context.log, context.now);
+        self.tick_tombstones(context);
+        self.output.commands.extend(self.identity.pending_command());
+        // A shard without tiered partitions is spared the further turn.
+        if !self.partitions.is_empty() || self.settings.probes_store || self.charged_bytes > 0 {
+            self.wake();
+        }
+    }
+
+    /// Visits the next partitions of the pass.
+    fn survey(&mut self, context: &mut Context<'_>) {
+        let first = self.survey.next.unwrap_or(StreamId(0));
+        let mut streams = context.log.tiered_from(first, VISITED_PER_TICK_MAX + 1);
+        self.survey.next = streams.get(VISITED_PER_TICK_MAX).copied();
+        streams.truncate(VISITED_PER_TICK_MAX);
+        for stream in streams {
+            if self.lead(stream, context.log) {
+                self.visit(stream, context);
+            } else {
+                context.log.forget_untiered(stream);
+            }
+        }
+        if self.survey.next.is_none() {
+            let mut totals = std::mem::take(&mut self.survey.running);
+            totals.index_bytes += self.deletions.obsolete.len() * OBSOLETE_KEY_BYTES;
+            self.survey.finished = totals;
+        }
+    }
+
+    fn visit(&mut self, stream: StreamId, context: &Context<'_>) {
+        let config = context.log.config_of(stream);
+        let object_bytes = config.map_or(0, |config| self.object_bytes(&config));
+        let (partition, totals) = (&self.partitions[&stream], &mut self.survey.running);
+        let due = partition.due_bytes(partition.local_start, object_bytes, context.journal);
+        totals.status.due_bytes += due.unwrap_or(0);
+        let Some(loaded) = partition.loaded() else {
+            if partition.local_start > Offset(0) {
+                totals.status.unloaded_partitions += 1;
+                self.request_load(stream, false, context.now);
+            }
+            return;
+        };
+        let unreadable = loaded.unreadable.values().filter(|it| it.is_certain);
+        totals.status.missing_ranges += (loaded.uncovered + unreadable.count()) as u64;
+        totals.status.remote_bytes += loaded.index.bytes();
+        totals.index_bytes += loaded.index.memory_bytes();
+        let since = partition.held_since;
+        if since.is_some_and(|since| context.now.since(since) >= HELD_REPORTED_AFTER) {
+            totals.held = Some(format!("{}-{}", loaded.topic, loaded.partition));
+        }
+    }
+
+    /// Returns the metrics. The gauges are those of the last pass.
+    pub fn status(&self) -> Status {
+        Status {
+            errors: self.store.errors,
+            uploaded_bytes: self.moves.uploaded_bytes,
+            fetched_bytes: self.downloads.fetched_bytes,
+            ..self.survey.finished.status
+        }
+    }
+
+    /// Returns the bytes that a partition has in the object store, or `None` unless this shard
+    /// leads it. The inner value is `None` until they are known.
+    pub fn remote_bytes(&mut self, stream: StreamId, log: &mut Partitions) -> Option<Option<u64>> {
+        let partition = self.lead(stream, log).then(|| &self.partitions[&stream])?;
+        let all_local = (partition.local_start == Offset(0)).then_some(0);
+        Some(partition.loaded().map(|it| it.index.bytes()).or(all_local))
+    }
+
+    /// Returns whether the store is known to fail, so that a client should not wait long for it.
+    pub fn is_store_failing(&self, now: Ticks) -> bool {
+        self.store.problem(now).is_some()
+    }
+
+    pub fn holds(&self, now: Ticks) -> Holds {
+        let store = self.store.problem(now).map(|problem| {
+            format!(
+                "The object store does not work, so tiered topics neither move nor delete records, \
+                 and their remote records may be unavailable: {problem}. 'thalweg doctor' tests it."
+            )
+        });
+        let memory = (self.survey.index_bytes() > self.share).then(|| {
+            "The list of remote objects exceeds its memory, so no records move. Give the broker \
+             more memory or a larger cache.bytes, or shorten a retention."
+                .to_owned()
+        });
+        let records = self.survey.finished.held.as_ref().map(|partition| {
+            format!(
+                "The records of {partition} have not moved to the object store for over 15 \
+                 minutes. Abort its open transaction ('thalweg transaction list'), or start the \
+                 nodes whose replicas can repair its damage."
+            )
+        });
+        let all = Hold::ALL.into_iter().zip([store, memory, records]);
+        all.filter_map(|(hold, text)| Some((hold, text?))).collect()
+    }
+}
