@@ -9,6 +9,7 @@ step cluster_tests ci       420 idle   - 'the scripted tests of simulated cluste
 step simulator     ci       180 idle   - 'seeds of simulated brokers, clusters and journal crashes'
 step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
 step migrations    ci       120 idle   - 'two simulated clusters and the mirror, scripted and from seeds'
+step tiered_seeds  ci       120 idle   - 'simulated clusters with an object store, scripted and from seeds'
 step allocations   ci        60 idle   - 'fuzzed decoders and a simulated broker use bounded memory'
 step replay_seeds  ci        30 idle   - 'tests/replay repeats a seed of each simulation'
 step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
@@ -99,6 +100,10 @@ step_migrations() {
     tested mirror --skip random_migrations &&
         THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$MIGRATION_SEEDS \
             tested mirror --nocapture random_migrations
+}
+
+step_tiered_seeds() {
+    THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 4)) tested tiered
 }
 
 step_scale() {

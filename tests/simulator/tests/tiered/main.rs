@@ -1,0 +1,48 @@
+//! Tiered storage in simulated brokers and clusters, with tiny objects and paged listings.
+//!
+//! `run` draws the faults from a seed, and `ledger` holds what a plain log would answer.
+//!
+//! - `THALWEG_SIM_SEEDS=300` sets the number of seeds.
+//! - `THALWEG_SIM_FIRST=500` sets the first seed.
+//! - `tests/replay tiered 17` runs only that seed.
+
+mod clients;
+mod configs;
+mod faults;
+mod ledger;
+mod planted;
+mod readers;
+mod run;
+mod verify;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use run::Run;
+use simulator::cluster::chance::env_number;
+
+/// Runs a scenario, and returns its panic message if it fails.
+fn failure(scenario: impl FnOnce()) -> Option<String> {
+    let payload = catch_unwind(AssertUnwindSafe(scenario)).err()?;
+    let text = payload.downcast_ref::<String>().cloned();
+    let constant = || payload.downcast_ref::<&str>().map(|it| (*it).to_owned());
+    Some(text.or_else(constant).unwrap_or_default())
+}
+
+#[test]
+fn tiered_topics_keep_their_records_under_random_faults() {
+    if let Some(seed) = env_number("THALWEG_SIM_SEED") {
+        return Run::new(seed).run();
+    }
+    let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
+    let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(6);
+    let fails = |seed: &u64| {
+        println!("seed {seed}");
+        failure(|| Run::new(*seed).run()).is_some()
+    };
+    let failed: Vec<u64> = seeds.filter(fails).collect();
+    assert!(
+        failed.is_empty(),
+        "`tests/replay tiered SEED` repeats one of {failed:?}"
+    );
+}
