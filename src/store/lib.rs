@@ -1,1 +1,20 @@
-//! x
+//! The client of an object store: S3, GCS, Azure, or a directory. It runs `runtime::store`'s
+//! requests with the library `object_store`, on threads of its own.
+//!
+//! Knows: URLs, options and credentials of the providers, and what their errors mean.
+//! Must not know: what the keys and objects mean, when to retry.
+//! May use: `base`, `runtime`. Used by: `server`, `cli`.
+//!
+//! No message contains the value of an option. Start reading at `bucket`, then `client`.
+
+mod bucket;
+mod causes;
+mod client;
+mod location;
+mod providers;
+
+pub use bucket::{Bucket, BucketConfig};
+pub use client::Store;
+
+#[cfg(test)]
+mod tests;
