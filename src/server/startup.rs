@@ -10,7 +10,9 @@ use thalweg_base::failure::Failure;
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
+use thalweg_runtime::store::ObjectStore;
 use thalweg_shard::{Addresses, ClusterConfig, ShardConfig};
+use thalweg_store::Store;
 
 use crate::data_dir::disk_space::DataDisks;
 use crate::data_dir::{self, DataDir, Wanted, foreign_files, journal_files, omitted_defaults};
@@ -21,7 +23,7 @@ use crate::machine::memory::MemoryBudget;
 use crate::machine::requirements::{self, Machine, Storage};
 use crate::peers::Peers;
 use crate::security::Security;
-use crate::settings::{Settings, flags::Serve};
+use crate::settings::{Settings, flags::Serve, tiering};
 use crate::{bind, config_file, logs};
 
 /// The time after a stop signal at which the process exits in any case. A controlled shutdown
@@ -152,6 +154,7 @@ fn open_data_dir(
         &settings.bitnami_defaults,
     )?;
     settings.notes.extend(notes);
+    settings.create_store_directory();
     Ok(data_dir)
 }
 
@@ -221,7 +224,7 @@ impl Startup<'_> {
         version: &'static str,
     ) -> Result<u8, Failure> {
         let (homes, stats) = (self.homes(), self.stats.clone());
-        let shards = self.shard_configs();
+        let (shards, store) = (self.shard_configs(), self.start_store()?);
         let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
         let memory = self.memory;
         memory.limit_buffers();
@@ -247,9 +250,26 @@ impl Startup<'_> {
             stopper,
         };
         let zero_copy = driver::zero_copy_mode(&self.settings.broker);
-        let code = thalweg_shard::run(self.machine.driver, zero_copy, config, shards);
+        let code =
+            thalweg_shard::run_with_store(self.machine.driver, zero_copy, config, shards, store);
         self.security.finish();
         code.map_err(|error| run_failure(&error))
+    }
+
+    /// Starts the threads of the store's client, if tiered storage is on.
+    fn start_store(&self) -> Result<Option<Arc<dyn ObjectStore>>, Failure> {
+        let Some(bucket) = self.settings.bucket.clone() else {
+            return Ok(None);
+        };
+        match Store::start(bucket, self.machine.cores.len()) {
+            Ok(store) => Ok(Some(Arc::new(store))),
+            Err(error) => Err(Failure::unavailable(format!("tiered storage: {error}"))),
+        }
+    }
+
+    /// Returns the URL of the store, if tiered storage is on.
+    pub fn store_url(&self) -> Option<&str> {
+        tiering::url(&self.settings.broker).filter(|_| self.settings.bucket.is_some())
     }
 
     fn shard_configs(&self) -> Vec<ShardConfig> {

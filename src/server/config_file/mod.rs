@@ -18,6 +18,7 @@ use std::path::Path;
 
 use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::declared_topics::{self, CREATE_TOPICS};
+use thalweg_admin::tier_table::STORE_URL;
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
 use thalweg_client::properties::{self, position_in, text};
@@ -155,7 +156,9 @@ fn parse_properties(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
 /// include ZooKeeper's passwords, and misspelled security keys.
 fn may_be_secret(key: &str) -> bool {
     match BrokerKey::look_up(key) {
-        Named::Key(_) | Named::Listener(_) => false,
+        // A URL with credentials is refused only later.
+        Named::Key(found) => found.name == STORE_URL,
+        Named::Listener(_) => false,
         Named::Security(found) => found.is_secret(),
         Named::WithoutMeaning | Named::Unknown => true,
     }

@@ -5,7 +5,7 @@ use thalweg_base::failure::Failure;
 use thalweg_client::address_of;
 
 use super::finding::Finding;
-use crate::config_file::{self, KeyPositions, guards};
+use crate::config_file::{self, KeyPositions, environment, guards};
 use crate::peers::separate;
 use crate::settings::listeners;
 
@@ -27,6 +27,26 @@ impl ConfigFile {
             (file.notes, file.positions) = config_file::read(path, false, &mut file.broker)?;
         }
         Ok(file)
+    }
+
+    /// Applies `--config-from-env` and then `--override`, as `serve` does.
+    pub fn amend(
+        &mut self,
+        reads_variables: bool,
+        overrides: &[(String, String)],
+    ) -> Result<(), Failure> {
+        if reads_variables {
+            let variables = std::env::vars_os().filter_map(|(name, value)| {
+                Some((name.into_string().ok()?, value.into_string().ok()?))
+            });
+            let found = environment::read(variables, &mut self.broker)?;
+            self.positions.cover(found.positions);
+        }
+        for (key, value) in overrides {
+            config_file::set(&mut self.broker, key, value).map_err(Failure::usage)?;
+            self.positions.forget(key);
+        }
+        Ok(())
     }
 
     /// Returns the client listeners, of which a separate controller has none.

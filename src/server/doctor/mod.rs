@@ -5,12 +5,13 @@
 //! May use: `sockets`, `config_file`, `data_dir`, `machine`, `peers`, `settings`, `security`,
 //! `offline`.
 //!
-//! `machine` and `storage` evaluate the results of `runtime::probe`; `address`, `pacing`, `peers`
-//! and `clocks` open connections.
+//! `machine` and `storage` evaluate the results of `runtime::probe`; `address`, `bucket`, `pacing`,
+//! `peers` and `clocks` open connections.
 
 pub mod finding;
 
 pub mod address;
+pub mod bucket;
 pub mod certificates;
 mod clocks;
 pub mod config;

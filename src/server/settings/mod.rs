@@ -6,6 +6,7 @@
 
 pub mod flags;
 pub mod listeners;
+pub mod tiering;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use thalweg_base::failure::Failure;
 use thalweg_base::limits::{SEGMENT_BYTES, SMALL_CACHE_BYTES, SMALL_SEGMENT_BYTES};
 use thalweg_base::{ByteCount, NodeId, Span};
 use thalweg_shard::Layout;
+use thalweg_store::Bucket;
 
 use crate::config_file::environment::{self, Environment};
 use crate::config_file::image_security::{self, JVM_OPTIONS};
@@ -62,6 +64,8 @@ pub struct Settings {
     /// The metrics listen address, if enabled.
     pub metrics: Option<HostPort>,
     pub metrics_allow_remote: bool,
+    /// The store of tiered topics, if tiered storage is on.
+    pub(crate) bucket: Option<Bucket>,
 }
 
 impl Settings {
@@ -111,9 +115,8 @@ impl Settings {
         apply_cluster_defaults(&mut broker, peers.as_ref(), &mut notes)?;
         positions.annotate(&[CREATE_TOPICS], check_replicas(&broker, peers.as_ref()))?;
         let listed = peers.as_ref().filter(|list| list.has_id());
-        let metrics = broker.given("metrics");
-        let metrics = metrics.map(|text| HostPort::parse(text, "--metrics"));
-        Ok(Self {
+        let metrics = (broker.given("metrics")).map(|text| HostPort::parse(text, "--metrics"));
+        let settings = Self {
             listeners,
             layout: Layout::of(&broker),
             directories,
@@ -124,18 +127,17 @@ impl Settings {
             cores: get_u16(&broker, "cores"),
             shards: get_u16(&broker, "shards").map(usize::from),
             cache_bytes: get_bytes(&broker, "cache.bytes"),
-            segment_bytes: match options.dev {
-                true => SMALL_SEGMENT_BYTES,
-                false => SEGMENT_BYTES,
-            },
+            segment_bytes: segment_bytes(options),
             allow_buffered: broker.is_on("allow.buffered"),
             driver: DriverChoice::of(&broker),
             idle_poll: Span::micros(broker.number("idle.poll.us").unwrap_or(0) as u64),
             metrics: positions.annotate(&["metrics"], metrics.transpose())?,
             metrics_allow_remote: broker.is_on("metrics.allow.remote"),
+            bucket: None,
             broker,
             notes,
-        })
+        };
+        settings.with_tiering(options.dev, &positions)
     }
 }
 
@@ -321,6 +323,13 @@ fn apply_dev_defaults(broker: &mut BrokerConfig) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn segment_bytes(options: &Serve) -> ByteCount {
+    match options.dev {
+        true => SMALL_SEGMENT_BYTES,
+        false => SEGMENT_BYTES,
+    }
 }
 
 fn wrong_usage(flag: &str, message: &str) -> Failure {

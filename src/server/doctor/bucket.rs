@@ -1,0 +1,90 @@
+//! Tries each operation of tiered storage under a scratch key.
+
+use std::time::{Duration, Instant};
+
+use thalweg_admin::BrokerConfig;
+use thalweg_base::failure::Failure;
+use thalweg_runtime::store::{ObjectBody, StoreOp, StoreOutput};
+use thalweg_store::Store;
+
+use super::finding::Finding;
+use crate::settings::tiering;
+
+const AREA: &str = "tiered storage";
+const TIMEOUT: Duration = Duration::from_secs(10);
+const CONTENT: &[u8] = b"written by thalweg doctor";
+
+/// One operation, its correct result, and what another result means.
+type Probe = (&'static str, StoreOp, StoreOutput, &'static str);
+
+/// Checks the store of `remote.log.storage.url`, if that is set.
+///
+/// # Errors
+/// The URL is malformed, or an option is unknown or invalid.
+pub fn check(broker: &BrokerConfig) -> Result<Vec<Finding>, Failure> {
+    let (Some(bucket), Some(url)) = (tiering::open_bucket(broker)?, tiering::url(broker)) else {
+        return Ok(Vec::new());
+    };
+    if bucket.directory().is_some_and(|path| !path.exists()) {
+        let found = format!("{url} does not exist; the broker creates it, without any objects");
+        return Ok(vec![Finding::ok(AREA, "bucket", found).advice([""; 0])]);
+    }
+    let store = Store::start(bucket, 1)
+        .map_err(|error| Failure::unavailable(format!("cannot start a thread: {error}")))?;
+    let mut findings = Vec::new();
+    for (what, op, expected, otherwise) in probes() {
+        let started = Instant::now();
+        let found = match store.call(op, TIMEOUT) {
+            Ok(output) if output == expected => {
+                let found = format!("{url}: {} ms", started.elapsed().as_millis());
+                findings.push(Finding::ok(AREA, what, found));
+                continue;
+            }
+            Ok(_) => format!("{url}: {otherwise}"),
+            Err(error) => format!("{url}: {error}"),
+        };
+        findings.push(Finding::ok(AREA, what, found).problem([""; 0]));
+        // The other operations need the object.
+        if what == "put" {
+            break;
+        }
+    }
+    Ok(findings)
+}
+
+fn probes() -> [Probe; 5] {
+    let prefix = format!("doctor/{}", uuid::Uuid::new_v4().simple());
+    let key = || format!("{prefix}/probe");
+    let list = || StoreOp::List {
+        prefix: prefix.clone(),
+        count_max: 2,
+    };
+    let (body, range) = (ObjectBody::new(|| vec![CONTENT.into()]), 3..10);
+    let listed = StoreOutput::Listing(vec![(key(), CONTENT.len() as u64)]);
+    let (read, none) = (CONTENT[3..10].into(), StoreOutput::Listing(Vec::new()));
+    let stale = "a listing lacks the object just written, so this store could hide records";
+    let wrong = "a range of the object just written has other bytes";
+    let kept = "a deleted object is still listed";
+    [
+        (
+            "put",
+            StoreOp::Put { key: key(), body },
+            StoreOutput::Done,
+            "",
+        ),
+        ("list", list(), listed, stale),
+        (
+            "get",
+            StoreOp::Get { key: key(), range },
+            StoreOutput::Bytes(read),
+            wrong,
+        ),
+        (
+            "delete",
+            StoreOp::Delete { key: key() },
+            StoreOutput::Done,
+            "",
+        ),
+        ("list again", list(), none, kept),
+    ]
+}

@@ -1,0 +1,167 @@
+//! The settings of tiered storage: whether it is on, and the bucket that they name.
+
+use std::path::{Component, Path, PathBuf};
+
+use thalweg_admin::BrokerConfig;
+use thalweg_admin::tier_table::{METADATA_CREDENTIALS, STORE_OPTION, STORE_URL, SYSTEM_ENABLE};
+use thalweg_base::failure::Failure;
+use thalweg_store::{Bucket, BucketConfig};
+
+use super::Settings;
+use crate::config_file::{self, KeyPositions};
+
+/// Returns the bucket that `remote.log.storage.url` names, if that is set. The provider's usual
+/// environment variables apply. There is no network access.
+///
+/// # Errors
+/// The URL is malformed, or an option is unknown or invalid.
+pub fn open_bucket(broker: &BrokerConfig) -> Result<Option<Bucket>, Failure> {
+    let Some(url) = url(broker) else {
+        return Ok(None);
+    };
+    let (options, variables) = (broker.security.store_options(), std::env::vars_os());
+    let mut config = BucketConfig::default();
+    config.url = url.to_owned();
+    config.options = Vec::from_iter(options.map(|it| (it.0.to_owned(), it.1.to_owned())));
+    config.variables =
+        Vec::from_iter(variables.filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        }));
+    config.allows_metadata_service = broker.is_on(METADATA_CREDENTIALS);
+    let opened = Bucket::open(&config);
+    opened
+        .map(Some)
+        .map_err(|why| Failure::config(format!("{STORE_URL}: {why}")))
+}
+
+/// Returns the store's URL, unless it is missing or empty.
+pub fn url(broker: &BrokerConfig) -> Option<&str> {
+    broker.given(STORE_URL).filter(|url| !url.is_empty())
+}
+
+impl Settings {
+    /// Opens the bucket, and sets the key by which the shards know that there is one.
+    pub(super) fn with_tiering(
+        mut self,
+        is_dev: bool,
+        positions: &KeyPositions,
+    ) -> Result<Self, Failure> {
+        let broker = &self.broker;
+        if broker.given(SYSTEM_ENABLE).is_some() && !broker.is_on(SYSTEM_ENABLE) {
+            let note = |_| format!("{STORE_URL} has no effect, because {SYSTEM_ENABLE} is false");
+            self.notes.extend(url(broker).map(note));
+            return Ok(self);
+        }
+        let Some(bucket) = positions.annotate(&[STORE_URL], open_bucket(broker))? else {
+            if broker.is_on(SYSTEM_ENABLE) {
+                let refusal = Failure::config(format!(
+                    "{SYSTEM_ENABLE} is true, so set {STORE_URL} to a bucket, such as \
+                     s3://BUCKET/PREFIX; Kafka's storage plugins are not used"
+                ));
+                return positions.annotate(&[SYSTEM_ENABLE], Err(refusal));
+            }
+            let note = |_| format!("{STORE_OPTION}.* has no effect without {STORE_URL}");
+            (self.notes).extend(broker.security.store_options().next().map(note));
+            return Ok(self);
+        };
+        if let Some(directory) = bucket.directory() {
+            positions.annotate(&[STORE_URL], self.check_store_directory(directory, is_dev))?;
+        }
+        let note = |why| format!("tiered storage cannot use its bucket: {why}");
+        self.notes.extend(bucket.missing_credentials().map(note));
+        config_file::set(&mut self.broker, SYSTEM_ENABLE, "true").map_err(Failure::config)?;
+        self.bucket = Some(bucket);
+        Ok(self)
+    }
+
+    fn check_store_directory(&self, directory: &Path, is_dev: bool) -> Result<(), Failure> {
+        if self.peers.is_some() && !is_dev {
+            return Err(Failure::config(format!(
+                "{STORE_URL}: all nodes of a cluster must see the same objects, so use s3://, \
+                 gs:// or az://; file:// is accepted for a trial on one machine, with --dev"
+            )));
+        }
+        let directory = resolved(directory);
+        match (self.directories.iter()).find(|data| directory.starts_with(resolved(data))) {
+            Some(data) => Err(Failure::config(format!(
+                "{STORE_URL} is inside the data directory {}; choose a directory outside it",
+                data.display()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates the directory of a `file://` URL. A failure is a note, like any outage of the store.
+    pub(crate) fn create_store_directory(&mut self) {
+        if let Some(directory) = self.bucket.as_ref().and_then(Bucket::directory)
+            && let Err(error) = std::fs::create_dir_all(directory)
+        {
+            let path = directory.display();
+            (self.notes).push(format!("tiered storage cannot create {path}: {error}"));
+        }
+    }
+}
+
+/// Returns the absolute form of a path that need not exist, without symbolic links and `..`.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in (std::path::absolute(path).unwrap_or_else(|_| path.to_owned())).components() {
+        match part {
+            Component::ParentDir => drop(resolved.pop()),
+            _ => resolved.push(part),
+        }
+        resolved = resolved.canonicalize().unwrap_or(resolved);
+    }
+    resolved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::flags::tests::options;
+    use super::*;
+
+    const PEERS: [&str; 4] = ["--node-id", "1", "--peers", "localhost:1,localhost:2"];
+    const DIRECTORY: (&str, &str) = (STORE_URL, "file:///absent/tier");
+
+    fn is_on(flags: &[&str], overrides: &[(&str, &str)]) -> Result<bool, String> {
+        let settings = Settings::resolve(&options(flags, overrides)).map_err(|it| it.message)?;
+        assert_eq!(
+            settings.broker.is_on(SYSTEM_ENABLE),
+            settings.bucket.is_some()
+        );
+        Ok(settings.bucket.is_some())
+    }
+
+    #[test]
+    fn a_url_turns_tiering_on_unless_it_is_turned_off() {
+        assert_eq!(is_on(&[], &[]), Ok(false));
+        assert_eq!(is_on(&[], &[(STORE_URL, "")]), Ok(false));
+        assert_eq!(is_on(&[], &[DIRECTORY]), Ok(true));
+        assert_eq!(
+            is_on(&[], &[DIRECTORY, (SYSTEM_ENABLE, "false")]),
+            Ok(false)
+        );
+        assert_eq!(
+            is_on(&[&PEERS[..], &["--dev"]].concat(), &[DIRECTORY]),
+            Ok(true)
+        );
+    }
+
+    #[test]
+    fn settings_that_can_never_work_are_refused() {
+        let option = ("remote.log.storage.option.regoin", "hunter2");
+        for (flags, overrides, expected) in [
+            (&[][..], &[(SYSTEM_ENABLE, "true")][..], "so set"),
+            (&[], &[(STORE_URL, "bucket")], "must have the form"),
+            (&[], &[(STORE_URL, "s3://b"), option], "regoin is not an"),
+            (&PEERS, &[DIRECTORY], "with --dev"),
+            (&["--data-dir", "/absent"], &[DIRECTORY], "inside the data"),
+            (&["--data-dir", "/absent/x/.."], &[DIRECTORY], "inside"),
+        ] {
+            let message = is_on(flags, overrides).expect_err(expected);
+
+            assert!(message.contains(expected), "{message}");
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
+}
