@@ -21,6 +21,7 @@ use super::remove_node::RemoveNode;
 use super::secure::Secure;
 use super::set_aside::SetAside;
 use super::status::HealthFlags;
+use super::tier::Tier;
 use super::time::parse_time;
 use super::top::Top;
 use super::transaction::Transaction;
@@ -113,6 +114,12 @@ pub enum Command {
         after_help = "Example:\n  thalweg mirror run --from kafka:9092 --to localhost:9092"
     )]
     Mirror(Mirror),
+    /// Read the bucket of tiered storage after all disks are lost: list, restore.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  thalweg tier list --url s3://bucket/prefix"
+    )]
+    Tier(Tier),
     /// Show the contents of a stopped broker's data directory, and report corruption.
     #[command(after_help = help_texts::INSPECT)]
     Inspect(Inspect),

@@ -57,6 +57,10 @@ const NEEDS: &[(&str, &str)] = &[
         "cluster",
         "Describe on the cluster, and Describe and DescribeConfigs on all topics",
     ),
+    (
+        "tier",
+        "Create, Read and AlterConfigs on the topic, and ClusterAction on the cluster",
+    ),
     ("user list", "Describe on the cluster"),
     ("user", "Alter on the cluster"),
     ("acl list", "Describe on the cluster"),

@@ -1,7 +1,7 @@
 //! `thalweg doctor`: checks the machine, data directory and addresses against a broker's needs.
 //!
-//! Only `--accept-clock` changes anything; the temporary file that probes the file system is
-//! removed at once. The checks are in `thalweg_server::doctor`.
+//! Only `--accept-clock` changes anything; the temporary file and the object that probe the file
+//! system and the bucket are removed at once. The checks are in `thalweg_server::doctor`.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,8 @@ use thalweg_runtime::probe;
 use thalweg_server::doctor::config::{Addresses, ConfigFile};
 use thalweg_server::doctor::finding::{Finding, State};
 use thalweg_server::doctor::peers::{self, PeerOverrides};
-use thalweg_server::doctor::{address, certificates, journals, machine, pacing, storage};
+use thalweg_server::doctor::{address, bucket, certificates, journals, machine, pacing, storage};
+use thalweg_server::values::byte_count::parse_setting;
 use thalweg_server::{data_dir, settings};
 
 use super::arguments::Output;
@@ -81,14 +82,22 @@ pub struct PeerFlags {
     /// File with the secret shared by the nodes in --peers.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
-    /// The broker's configuration file, for its listeners, peers and security. Flags override it.
+    /// The broker's configuration file, for its listeners, peers, security and bucket. Flags
+    /// override it.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub config: Option<PathBuf>,
+    /// Also read configs from environment variables, as 'serve --config-from-env' does.
+    #[arg(long)]
+    pub config_from_env: bool,
+    /// Set any broker config, such as remote.log.storage.url=s3://bucket; may be repeated.
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub overrides: Vec<(String, String)>,
 }
 
 /// Runs all checks and prints the findings. Returns 1 if any is a problem, otherwise 0.
 pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
-    let file = ConfigFile::read(options.cluster.config.as_deref())?;
+    let mut file = ConfigFile::read(options.cluster.config.as_deref())?;
+    file.amend(options.cluster.config_from_env, &options.cluster.overrides)?;
     let options = &mut options.clone();
     if options.data_dir.is_empty() {
         options.data_dir = settings::directories(&file.broker)?;
@@ -124,6 +133,7 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
     findings.extend(peers::check(connector, overrides, &file.broker, first)?);
     findings.extend(file.check_guards());
     findings.extend(certificates::check(&file.broker)?);
+    findings.extend(bucket::check(&file.broker)?);
     match options.output {
         Output::Text => print_text(&findings),
         Output::Json => println!("{}", to_json(&findings)),

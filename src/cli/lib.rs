@@ -35,6 +35,7 @@ pub mod secure;
 pub mod serve;
 mod set_aside;
 pub mod status;
+pub mod tier;
 pub mod time;
 pub mod top;
 pub mod topic;
@@ -183,6 +184,7 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
         Command::Mirror(command) => mirror::run(&command),
+        Command::Tier(command) => tier::run(&command, connector),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options, connector),
         Command::Top(options) => top::run(options, connector).map(|()| 0),

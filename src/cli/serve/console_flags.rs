@@ -1,4 +1,4 @@
-//! The console's flags of `serve`. Each sets the config key of its name.
+//! The flags of `serve` for the console and tiered storage. Each sets the config key of its name.
 //!
 //! They are added when the command line is parsed, so the public `Serve` has no fields for them.
 
@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 use crate::arguments::Command;
 
 /// Each flag, with the name of its value if it takes one, and its help.
-const FLAGS: [(&str, Option<&str>, &str); 6] = [
+const FLAGS: [(&str, Option<&str>, &str); 7] = [
     (
         "console",
         Some("HOST:PORT"),
@@ -38,6 +38,12 @@ const FLAGS: [(&str, Option<&str>, &str); 6] = [
         "metrics-login",
         None,
         "Require a user with Describe on the cluster for /metrics and /slowest",
+    ),
+    (
+        "remote-log-storage-url",
+        Some("URL"),
+        "Bucket for the old records of topics with remote.storage.enable=true: s3://BUCKET/PREFIX, \
+         gs://..., az://..., or file:///DIRECTORY for a trial",
     ),
 ];
 

@@ -48,6 +48,7 @@ fn to_text(startup: &Startup<'_>) -> String {
     let devices = startup.storage.devices.iter();
     rows.extend(devices.map(|device| ("device", device.clone())));
     rows.push(("cache", startup.memory.cache.to_string()));
+    rows.extend(startup.store_url().map(|url| ("bucket", url.to_owned())));
     if startup.settings.layout == Layout::Ports {
         let layout = "a port for each shard, which serves all connections to that port";
         rows.push(("layout", layout.to_owned()));
@@ -85,6 +86,7 @@ fn to_json(startup: &Startup<'_>) -> Value {
         "durability": durability(startup),
         "devices": startup.storage.devices,
         "cache_bytes": startup.memory.cache.0,
+        "bucket": startup.store_url(),
         "metrics": startup.servers.metrics_url(),
         "console": startup.servers.console_url(),
         "console_notes": startup.servers.remarks(),
