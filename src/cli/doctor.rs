@@ -134,6 +134,7 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
     findings.extend(file.check_guards());
     findings.extend(certificates::check(&file.broker)?);
     findings.extend(bucket::check(&file.broker)?);
+    findings.extend(bucket::check_running(connector, first));
     match options.output {
         Output::Text => print_text(&findings),
         Output::Json => println!("{}", to_json(&findings)),

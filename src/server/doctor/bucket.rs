@@ -1,16 +1,21 @@
-//! Tries each operation of tiered storage under a scratch key.
+//! Tries each operation of tiered storage under a scratch key, and asks the running broker.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use thalweg_admin::BrokerConfig;
 use thalweg_base::failure::Failure;
+use thalweg_client::Connector;
 use thalweg_runtime::store::{ObjectBody, StoreOp, StoreOutput};
 use thalweg_store::Store;
+use thalweg_wire::codes::CLEANUP_HOLDS;
 
 use super::finding::Finding;
 use crate::settings::tiering;
 
 const AREA: &str = "tiered storage";
+/// The reason under which a broker reports that it waits for the store.
+const HOLD: &str = "remote_store";
 const TIMEOUT: Duration = Duration::from_secs(10);
 const CONTENT: &[u8] = b"written by thalweg doctor";
 
@@ -50,6 +55,16 @@ pub fn check(broker: &BrokerConfig) -> Result<Vec<Finding>, Failure> {
         }
     }
     Ok(findings)
+}
+
+/// Returns what keeps the broker at `listen`, if one runs there, from moving records. Only it can
+/// tell that a working bucket is not the cluster's.
+pub fn check_running(connector: &Connector, listen: &str) -> Option<Finding> {
+    let mut client = connector.connect(listen).ok()?;
+    let response = client.describe_cluster(&[CLEANUP_HOLDS]).ok()?;
+    let field = response.unknown_tagged_fields.get(&CLEANUP_HOLDS)?;
+    let mut holds: BTreeMap<String, String> = serde_json::from_slice(field).ok()?;
+    Some(Finding::ok(AREA, "broker", holds.remove(HOLD)?).problem([""; 0]))
 }
 
 fn probes() -> [Probe; 5] {
