@@ -11,22 +11,28 @@ import contextlib
 import hashlib
 import hmac
 import http.client
+import json
 import os
 import re
 import signal
+import struct
+import subprocess
 import time
 from collections.abc import Iterable
 from pathlib import Path
 from urllib.parse import quote
 
-from harness import Cluster, assert_running, free_ports, spawn, wait_for
+from harness import TIMEOUT_S, Cluster, assert_running, free_ports, spawn, wait_for
 from harness.processes import Command, Process
+from raw_client import Connection, compact_array, compact_string, frame
 
 ACCESS_KEY = "dummy-access-key"
 SECRET_KEY = "dummy-secret-4e1f0c77b2"
 BUCKET = "tiered"
 PREFIX = "cluster"
 OPTION = "remote.log.storage.option."
+#: The timestamp with which ListOffsets asks for the local start (KIP-405).
+EARLIEST_LOCAL = -4
 #: Records move within seconds, in objects of 1 MiB.
 TIERED_TOPIC = {"remote.storage.enable": "true", "local.retention.ms": "1000",
                 "segment.bytes": str(1 << 20)}
@@ -146,6 +152,8 @@ class TieredCluster(Cluster):
         settings = store.settings() if isinstance(store, Minio) else store
         #: The broker keys of each node, which its next start writes to `config(node)`.
         self.settings = {node: dict(settings) for node in self.nodes}
+        #: Further environment variables of the nodes and of `offline`.
+        self.variables: dict[str, str] = {}
         self.metrics = {node: f"127.0.0.1:{free_ports(1)[0]}" for node in self.nodes}
         self.consoles = {node: f"127.0.0.1:{free_ports(1)[0]}" for node in self.nodes}
 
@@ -161,7 +169,8 @@ class TieredCluster(Cluster):
                 "--console", self.consoles[node]]
 
     def launch(self, node: int, command: Command) -> None:
-        self.processes[node] = spawn(command, f"{self.data(node)}.log", env=clean_environment())
+        environment = clean_environment() | self.variables
+        self.processes[node] = spawn(command, f"{self.data(node)}.log", env=environment)
 
     def await_ready(self) -> None:
         """Waits until every running node serves clients."""
@@ -181,6 +190,34 @@ class TieredCluster(Cluster):
         pages = (get(self.metrics[node], "/metrics")[1] for node in nodes or self.processes)
         series = (it for page in pages for it in re.findall(rf"(?m)^{name}[{{ ].*$", page))
         return sum(float(line.rsplit(" ", 1)[1]) for line in series if label in line)
+
+    def local_start(self, topic: str, partition: int) -> int:
+        """Returns the first offset on the leader's disk, or -1 while no node answers as leader."""
+        query = struct.pack(">iiqb", partition, -1, EARLIEST_LOCAL, 0)
+        topics = compact_array([compact_string(topic) + compact_array([query]) + b"\0"])
+        request = frame(2, 8, struct.pack(">bib", 0, -1, 0) + topics + b"\0")
+        for node in list(self.processes):
+            port = int(self.addresses[node].rsplit(":", 1)[1])
+            with contextlib.suppress(OSError), Connection(port) as connection:
+                error, _, offset = struct.unpack_from(">hqq", connection.call(request),
+                                                      12 + len(topic))
+                if error == 0:
+                    return int(offset)
+        return -1
+
+    def offline(self, *words: object) -> subprocess.CompletedProcess[str]:
+        """Runs a command that takes no --bootstrap-server."""
+        return subprocess.run([self.thalweg, *map(str, words)], capture_output=True, text=True,
+                              check=False, timeout=TIMEOUT_S,
+                              env=clean_environment() | self.variables)
+
+    def doctor(self, node: int) -> dict[str, tuple[str, str]]:
+        """Returns the state and the text of each finding about the node's bucket."""
+        done = self.offline("doctor", "--config", self.config(node), "--data-dir", self.data(node),
+                            "--listen", self.addresses[node], "--output", "json")
+        assert done.stdout, done.stderr
+        return {it["what"]: (it["state"], it["found"]) for it in json.loads(done.stdout)["findings"]
+                if it["area"] == "tiered storage"}
 
 
 def get(address: str, path: str) -> tuple[int, str]:
