@@ -9,6 +9,9 @@ use object_store::client::{HttpError, HttpErrorKind};
 
 pub(crate) const TIMEOUT: &str = "timeout: the store did not respond in time";
 
+/// What the library's error says if a request for a token has failed, and not one to the store.
+const CREDENTIAL_REQUESTS: [&str; 3] = ["token request", "AssumeRoleWithWebIdentity", "/api/token"];
+
 const TEXT_CHARS_MAX: usize = 200;
 const CODE_BYTES_MAX: usize = 64;
 /// A shorter value, such as `true`, is hidden only between quotes, because it occurs in any text.
@@ -33,6 +36,14 @@ impl Secrets {
 
     /// Describes why a request has failed.
     pub(crate) fn describe(&self, error: &object_store::Error) -> String {
+        let text = error.to_string();
+        match CREDENTIAL_REQUESTS.iter().any(|it| text.contains(it)) {
+            true => format!("cannot get credentials: {}", self.cause(error)),
+            false => self.cause(error),
+        }
+    }
+
+    fn cause(&self, error: &object_store::Error) -> String {
         if let Some(refusal) = Refusal::of(error) {
             return refusal.describe();
         }

@@ -293,8 +293,9 @@ fn the_metadata_service_is_asked_only_if_that_is_allowed() {
     assert!(refused.starts_with("no credentials"), "{refused}");
     assert_eq!(to_service.try_iter().count(), 0);
     config.allows_metadata_service = true;
-    message(put(&start(&config), "k", "x"));
+    let denied = message(put(&start(&config), "k", "x"));
 
+    assert_eq!(denied, "cannot get credentials: access denied (HTTP 403)");
     assert_eq!(to_service.try_iter().count(), 1);
     assert_eq!(to_store.try_iter().count(), 0);
 }
