@@ -192,7 +192,7 @@ class Trial:
 
     def stopped_store(self) -> None:
         self.store.pause()
-        self.expect_outage({2: "timeout"})
+        self.expect_outage({2: "timeout: the store did not respond"})
         self.store.resume()
 
     def wrong_settings(self) -> None:

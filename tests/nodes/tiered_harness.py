@@ -146,6 +146,8 @@ class Minio:
 class TieredCluster(Cluster):
     """Nodes with a store, a metrics port and a console each. A single node is standalone."""
 
+    shards = 2
+
     def __init__(self, thalweg: str, folder: str, count: int, store: Minio | dict[str, str],
                  options: Iterable[str] = ()) -> None:
         super().__init__(thalweg, folder, count, options)
@@ -164,9 +166,9 @@ class TieredCluster(Cluster):
         lines = (f"{key}={value}\n" for key, value in self.settings[node].items())
         Path(self.config(node)).write_text("".join(lines), encoding="utf-8")
         alone = ["--data-dir", self.data(node), "--listen", self.addresses[node]]
-        return [*(super().node_options(node) if len(self.nodes) > 1 else alone), "--shards", "2",
+        return [*(super().node_options(node) if len(self.nodes) > 1 else alone),
                 "--config", self.config(node), "--metrics", self.metrics[node],
-                "--console", self.consoles[node]]
+                "--console", self.consoles[node], "--shards", str(self.shards)]
 
     def launch(self, node: int, command: Command) -> None:
         environment = clean_environment() | self.variables

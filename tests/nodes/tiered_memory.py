@@ -24,9 +24,10 @@ VALUE = b"v" * 16_000
 
 
 class CappedNode(TieredCluster):
-    """A standalone node with default settings, in the cgroup `group`."""
+    """A standalone node with the defaults of a small machine, in the cgroup `group`."""
 
     mode = ("--allow-buffered",)
+    shards = 1
     group: Path
 
     def launch(self, node: int, command: Command) -> None:
