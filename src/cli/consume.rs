@@ -8,6 +8,7 @@ mod record;
 mod shutdown;
 
 use std::io::{BufWriter, StdoutLock, Write};
+use std::time::{Duration, Instant};
 
 use super::arguments::{Consume, Format, Output};
 use super::{Failure, hint, stdout_failure};
@@ -21,6 +22,9 @@ use thalweg_client::{EARLIEST, LATEST};
 use thalweg_runtime::real::Stopper;
 
 pub(crate) use shutdown::leave_on_signal;
+
+/// The wait for existing records after which a hint explains it.
+const SLOW_READ: Duration = Duration::from_secs(5);
 
 /// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
 pub fn run(options: &Consume, connector: &Connector) -> Result<u8, Failure> {
@@ -47,6 +51,7 @@ pub(crate) fn run_with(
         out: BufWriter::new(std::io::stdout().lock()),
         is_explained: false,
         has_stopped_at_record: false,
+        advanced_at: Instant::now(),
     };
     match &options.group {
         Some(group) => printer.run_in_group(group, connector)?,
@@ -88,6 +93,8 @@ struct Printer<'a> {
     is_explained: bool,
     /// Whether the last poll failed at a record, and has flushed all records before it.
     has_stopped_at_record: bool,
+    /// When a poll last advanced a position, or found nothing to read.
+    advanced_at: Instant,
 }
 
 impl Printer<'_> {
@@ -176,7 +183,12 @@ impl Printer<'_> {
         self.out.flush().map_err(stdout_failure)?;
         self.has_stopped_at_record = has_failed;
         let round = round?;
-        let is_waiting = self.consumer.is_idle && !self.consumer.is_done();
+        let is_loading = self.consumer.is_idle && self.consumer.is_behind;
+        if !is_loading {
+            self.advanced_at = Instant::now();
+        }
+        let is_brief = is_loading && self.advanced_at.elapsed() < SLOW_READ;
+        let is_waiting = self.consumer.is_idle && !self.consumer.is_done() && !is_brief;
         if is_waiting && !self.is_explained && round.trouble.is_none() {
             self.is_explained = true;
             hint(&format!("{} Ctrl-C ends it.", self.explanation()));
@@ -218,6 +230,10 @@ impl Printer<'_> {
             Some(group) if consumer.positions.is_empty() => {
                 format!("Other members of {group} read all of {topic}: waiting for one to leave.")
             }
+            _ if consumer.is_behind => format!(
+                "The broker does not send the next records of {topic}: waiting for them. If they \
+                 are in an object store, 'thalweg cluster status' shows whether that fails."
+            ),
             _ if consumer.is_blocked => format!(
                 "An open transaction holds up the next records of {topic}: waiting for its end. \
                  'thalweg transaction list' shows whose it is."

@@ -176,14 +176,17 @@ fn print_topic(
         let _ = writeln!(std::io::stderr(), "Durability: {}", durability.name());
     }
     let placement = ["partition", "leader", "epoch", "replicas", "in sync"];
-    let mut table = Table::new(&[&placement[..], &["start", "end", "bytes"]].concat());
+    let mut headings = [&placement[..], &["start", "end", "bytes"]].concat();
+    let is_tiered = logs.is_tiered(topic);
+    headings.extend(is_tiered.then_some("remote bytes"));
+    let mut table = Table::new(&headings);
     for partition in &topic.partitions {
         let leader = match partition.leader_id.0 {
             -1 => "none".to_owned(),
             id => numbers.of(id).to_string(),
         };
         let [start, end, bytes] = logs.of(topic, partition.partition_index).map(cell);
-        table.row(vec![
+        let mut row = vec![
             partition.partition_index.to_string(),
             leader,
             partition.leader_epoch.to_string(),
@@ -192,7 +195,10 @@ fn print_topic(
             start,
             end,
             bytes,
-        ]);
+        ];
+        let remote = logs.remote(topic, partition.partition_index).bytes();
+        row.extend(is_tiered.then(|| cell(remote)));
+        table.row(row);
     }
     print_line(table)
 }
@@ -216,6 +222,7 @@ fn json_topic(
                 "start_offset": start,
                 "end_offset": end,
                 "size_bytes": bytes,
+                "remote_bytes": logs.remote(topic, partition.partition_index).bytes(),
             })
         })
         .collect();

@@ -76,6 +76,9 @@ pub struct Consumer {
     pub is_idle: bool,
     /// Whether an open transaction blocked the last poll.
     pub is_blocked: bool,
+    /// Whether the last poll returned nothing for a partition that has readable records, as while
+    /// they are loaded from an object store.
+    pub is_behind: bool,
     /// The group's offsets, as last committed or fetched.
     committed: BTreeMap<i32, i64>,
     /// Start offset lookups for partitions that have no position yet, or one that is out of range.
@@ -105,6 +108,7 @@ impl Consumer {
             consumed: 0,
             is_idle: false,
             is_blocked: false,
+            is_behind: false,
             starts: lookup(&[]),
             ends: lookup(if config.stops_at_end { partitions } else { &[] }),
             initial_partitions: partitions.iter().copied().collect(),
@@ -211,7 +215,7 @@ impl Consumer {
     /// be passed to `Cluster::after`.
     pub fn fetch(&mut self, each: &mut OnRecord<'_>) -> Result<Round, Failure> {
         let before = self.positions.clone();
-        self.is_blocked = false;
+        (self.is_blocked, self.is_behind) = (false, false);
         let mut round = Round::default();
         self.resolve_offsets(&mut round)?;
         let leaders = self.cluster.by_leader(&self.unfinished());
@@ -273,7 +277,7 @@ impl Consumer {
         round.note(connector.check(reply.error_code, None, &self.cluster.topic))?;
         for data in reply.responses.iter().flat_map(|topic| &topic.partitions) {
             let partition = data.partition_index;
-            let Some(next) = self.positions.get(&partition) else {
+            let Some(&next) = self.positions.get(&partition) else {
                 continue;
             };
             let what = format!(
@@ -288,6 +292,11 @@ impl Consumer {
                 self.read_batches(data, each)?;
                 let reads_committed = self.config.isolation == IsolationLevel::ReadCommitted;
                 self.is_blocked |= reads_committed && data.last_stable_offset < data.high_watermark;
+                let readable_end = match reads_committed {
+                    true => data.last_stable_offset,
+                    false => data.high_watermark,
+                };
+                self.is_behind |= next < readable_end && whole_batches(data).next().is_none();
             }
         }
         Ok(())

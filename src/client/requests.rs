@@ -271,6 +271,11 @@ pub fn init_producer_id() -> InitProducerIdRequest {
         .with_producer_epoch(-1)
 }
 
+/// How long a broker may wait for its object store to answer a ListOffsets (KIP-1075). The other
+/// partitions of the request wait too, and the response must arrive within every caller's timeout.
+const LOG_START_WAIT_MS: i32 = 2_000;
+const SEARCH_WAIT_MS: i32 = 10_000;
+
 /// Builds a request for the offset of each `(topic, partition, timestamp)`. The partitions of a
 /// topic must be adjacent.
 pub fn list_offsets(
@@ -284,8 +289,14 @@ pub fn list_offsets(
         let topic = ListOffsetsTopic::default().with_name(topic_name(name.as_ref()));
         topic.with_partitions(partitions)
     });
+    let mut partitions = topics.iter().flat_map(|it| &it.partitions);
+    let wait_ms = match partitions.any(|it| it.timestamp >= 0) {
+        true => SEARCH_WAIT_MS,
+        false => LOG_START_WAIT_MS,
+    };
     ListOffsetsRequest::default()
         .with_replica_id(CONSUMER_REPLICA_ID)
+        .with_timeout_ms(wait_ms)
         .with_topics(topics)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use thalweg_wire::codes::REMOTE_BYTES;
 use thalweg_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use thalweg_wire::messages::*;
 use thalweg_wire::shares::{DescribeShareGroupOffsetsResponse, GroupOffsets};
@@ -106,13 +107,57 @@ pub fn offsets(response: &ListOffsetsResponse) -> impl Iterator<Item = Row<'_, i
     rows!(response.topics, name, |it| it.offset)
 }
 
+/// What a partition has in the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remote {
+    /// The topic is not tiered, or the broker is not Thalweg or not the leader.
+    NotReported,
+    /// The leader has not listed the partition's objects yet, or cannot.
+    Unknown,
+    Bytes(i64),
+}
+
+impl Remote {
+    pub fn bytes(self) -> Option<i64> {
+        match self {
+            Self::Bytes(bytes) => Some(bytes),
+            Self::NotReported | Self::Unknown => None,
+        }
+    }
+
+    fn of(partition: &describe_log_dirs_response::DescribeLogDirsPartition) -> Self {
+        let Some(tag) = partition.unknown_tagged_fields.get(&REMOTE_BYTES) else {
+            return Self::NotReported;
+        };
+        match tag.first_chunk().map(|it| i64::from_be_bytes(*it)) {
+            Some(bytes @ 0..) => Self::Bytes(bytes),
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// The bytes of a replica on its broker's disk, and those of its partition in the object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Size {
+    pub local: i64,
+    pub remote: Remote,
+}
+
 /// Returns the topic, the index and the size of each replica in the readable log directories.
-pub(crate) fn sizes(response: &DescribeLogDirsResponse) -> impl Iterator<Item = (&str, i32, i64)> {
+pub(crate) fn sizes(response: &DescribeLogDirsResponse) -> impl Iterator<Item = (&str, i32, Size)> {
     let directories = response.results.iter().filter(|it| it.error_code == 0);
     directories.flat_map(|it| &it.topics).flat_map(|topic| {
         // A future replica is the incomplete copy of a move between directories (KIP-113).
         let current = topic.partitions.iter().filter(|it| !it.is_future_key);
-        current.map(|it| (topic.name.as_str(), it.partition_index, it.partition_size))
+        current.map(|it| {
+            let (local, remote) = (it.partition_size, Remote::of(it));
+            (
+                topic.name.as_str(),
+                it.partition_index,
+                Size { local, remote },
+            )
+        })
     })
 }
 

@@ -36,6 +36,9 @@ const REQUEST_PARTITIONS_MAX: usize = 512;
 const DRAIN_TIMEOUT_NS: u64 = 5_000_000_000;
 /// The number of consecutive empty fetches after which a consumer stops expecting missing records.
 const EMPTY_POLLS_MAX: u32 = 20;
+/// The same for a tiered topic, whose fetches are empty while records load from the object store.
+/// It lasts for the 60 s after which the broker repeats a request to the store.
+const TIERED_EMPTY_POLLS_MAX: u32 = 60_000 / END_WAIT_MS as u32 + EMPTY_POLLS_MAX;
 
 /// The partitions that a consumer reads, and how it reads them.
 #[derive(Clone)]
@@ -292,6 +295,10 @@ impl<'a> Consumer<'a> {
 
     pub fn run(&mut self, tally: &mut Tally<'_>) -> Result<(), LoadError> {
         let mut empty_polls = 0;
+        let empty_polls_max = match self.job.plan.is_tiered() {
+            true => TIERED_EMPTY_POLLS_MAX,
+            false => EMPTY_POLLS_MAX,
+        };
         loop {
             let stopped = self.is_stopped();
             while !stopped && self.in_flight.len() < self.window {
@@ -313,7 +320,7 @@ impl<'a> Consumer<'a> {
             } else {
                 empty_polls + 1
             };
-            if self.to_the_end && empty_polls > EMPTY_POLLS_MAX {
+            if self.to_the_end && empty_polls > empty_polls_max {
                 return Ok(());
             }
             if let Some(session) = self.session {

@@ -199,6 +199,12 @@ impl Plan {
         self.configs.iter().any(|it| it.0.starts_with("retention."))
     }
 
+    /// Returns true if the configs move old records to an object store.
+    pub(crate) fn is_tiered(&self) -> bool {
+        let mut configs = self.configs.iter();
+        configs.any(|it| it.0 == "remote.storage.enable" && it.1.eq_ignore_ascii_case("true"))
+    }
+
     /// Returns the name of topic number `index`. All names have the same length.
     pub fn topic_name(&self, index: u32) -> String {
         match self.topics {

@@ -9,11 +9,14 @@ use std::time::{Duration, Instant};
 
 use super::{Partition, name_of};
 use crate::requests::{by_topic, topic_name};
+use crate::responses::Size;
 use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, RoutingTable, requests, responses};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 use thalweg_wire::messages::{DescribeLogDirsRequest, MetadataResponse};
+
+pub use crate::responses::Remote;
 
 /// A frozen node accepts connections and stays in the metadata until it is fenced, so a new
 /// connection gets only this long, plus twice the time that the command has taken so far.
@@ -23,13 +26,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_PER_REQUEST: usize = 20_000;
 
 /// One figure for each partition where it is known.
-pub(super) type Figures = BTreeMap<Partition, i64>;
+pub(super) type Figures<T = i64> = BTreeMap<Partition, T>;
+
+/// Asks one broker for a figure of its partitions.
+type Query<T> = fn(&mut Client, &[Partition]) -> Figures<T>;
 
 /// What the leaders report about their partitions' logs.
 pub struct Logs {
     starts: Figures,
     ends: Figures,
-    sizes: Figures,
+    sizes: Figures<Size>,
 }
 
 impl Logs {
@@ -38,16 +44,32 @@ impl Logs {
         let connector = client.connector().clone();
         let mut leaders = LeaderClients::connect(&connector, metadata, vec![client], started);
         Self {
+            // The starts come first, so that none is beyond its end. A leader that waits for its
+            // object store responds within the request's own timeout.
             starts: leaders.query(|client, partitions| list_offsets(client, partitions, EARLIEST)),
             ends: leaders.end_offsets(),
             sizes: leaders.query(replica_sizes),
         }
     }
 
-    /// Returns a partition's start offset, end offset and size in bytes, where known.
+    /// Returns a partition's start offset, end offset and local bytes, where known.
     pub fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
         let partition = (name_of(topic).unwrap_or_default().to_owned(), index);
-        [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
+        let [start, end] = [&self.starts, &self.ends].map(|it| it.get(&partition).copied());
+        [start, end, self.sizes.get(&partition).map(|it| it.local)]
+    }
+
+    /// Returns what a partition has in the object store.
+    pub fn remote(&self, topic: &MetadataResponseTopic, index: i32) -> Remote {
+        let partition = (name_of(topic).unwrap_or_default().to_owned(), index);
+        let size = self.sizes.get(&partition);
+        size.map_or(Remote::NotReported, |it| it.remote)
+    }
+
+    /// Returns whether any leader has reported the topic as tiered.
+    pub fn is_tiered(&self, topic: &MetadataResponseTopic) -> bool {
+        let mut partitions = topic.partitions.iter();
+        partitions.any(|it| self.remote(topic, it.partition_index) != Remote::NotReported)
     }
 }
 
@@ -82,12 +104,12 @@ impl LeaderClients {
     }
 
     /// Queries all leaders concurrently.
-    fn query(&mut self, send: fn(&mut Client, &[Partition]) -> Figures) -> Figures {
+    fn query<T: Send>(&mut self, send: Query<T>) -> Figures<T> {
         self.query_each(send).into_iter().flatten().collect()
     }
 
     /// Like `query`, with separate figures for each connection.
-    fn query_each(&mut self, send: fn(&mut Client, &[Partition]) -> Figures) -> Vec<Figures> {
+    fn query_each<T: Send>(&mut self, send: Query<T>) -> Vec<Figures<T>> {
         thread::scope(|scope| {
             let threads = self.0.iter_mut().map(|(client, partitions)| {
                 scope.spawn(move || {
@@ -114,7 +136,8 @@ pub(super) fn sizes_by_broker(
     let opened = opened.map(|((id, partitions), client)| (id, (client, partitions)));
     let (ids, clients): (Vec<i32>, Vec<_>) = opened.unzip();
     let sizes = LeaderClients(clients).query_each(replica_sizes);
-    ids.into_iter().zip(sizes).collect()
+    let local = |sizes: Figures<Size>| sizes.into_iter().map(|it| (it.0, it.1.local)).collect();
+    ids.into_iter().zip(sizes.into_iter().map(local)).collect()
 }
 
 /// Sends a request whose response the command can do without. A timeout closes the connection, so
@@ -146,11 +169,11 @@ pub(crate) fn log_dirs_request(partitions: &[Partition]) -> DescribeLogDirsReque
 }
 
 /// Returns the bytes in the broker's replicas. This needs Describe on the cluster.
-fn replica_sizes(client: &mut Client, partitions: &[Partition]) -> Figures {
+fn replica_sizes(client: &mut Client, partitions: &[Partition]) -> Figures<Size> {
     let request = log_dirs_request(partitions);
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
     let sizes = responses::sizes(&response);
-    Figures::from_iter(sizes.map(|(topic, index, bytes)| ((topic.to_owned(), index), bytes)))
+    Figures::from_iter(sizes.map(|(topic, index, size)| ((topic.to_owned(), index), size)))
 }
 
 #[cfg(test)]
@@ -163,6 +186,15 @@ mod tests {
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
     use thalweg_wire::messages::{BrokerId, TopicName};
+
+    #[test]
+    fn a_leader_gives_up_on_its_object_store_before_the_connection_times_out() {
+        let request = requests::list_offsets([("t", 0, EARLIEST)]);
+
+        let wait = Duration::from_millis(request.timeout_ms as u64);
+
+        assert!(!wait.is_zero() && wait < RESPONSE_TIMEOUT, "{wait:?}");
+    }
 
     #[test]
     fn a_frozen_leader_is_left_out_long_before_a_request_would_time_out() {

@@ -174,3 +174,19 @@ fn a_member_resumes_after_printed_records_unless_another_has_committed_since() {
     let begun = BTreeMap::from([(3, LATEST), (4, EARLIEST)]);
     assert_eq!(consumer.starts.wanted, begun);
 }
+
+#[test]
+fn an_empty_response_below_the_end_keeps_the_position_and_is_not_the_end() {
+    let after_empty_response = |position| {
+        let mut consumer = consumer(&[0], |_| {});
+        consumer.positions = BTreeMap::from([(0, position)]);
+        let data = PartitionData::default().with_high_watermark(9);
+        let reply = reply_with(std::iter::once(data.with_log_start_offset(-1)));
+        let (mut round, mut out) = (Round::default(), std::io::sink());
+        print(&mut consumer, &reply, &mut round, &mut out).expect("it is no error");
+        (consumer.positions[&0], consumer.is_behind)
+    };
+
+    assert_eq!(after_empty_response(7), (7, true));
+    assert_eq!(after_empty_response(9), (9, false));
+}

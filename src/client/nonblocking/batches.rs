@@ -184,12 +184,12 @@ impl<'a> Reader<'a> {
 
     /// Fetches once, also if the range is empty.
     pub async fn fetch_more(&mut self) -> Result<(), Failure> {
-        // A target has no remote tier, and a fetch that waits would hold up its other requests.
-        let may_be_remote = self.route.peer.side == Side::Source && self.next < self.end;
-        let wait = if may_be_remote {
-            self.context.timing.stored_wait()
-        } else {
-            Span(0)
+        let wait = match self.route.peer.side {
+            _ if self.next >= self.end => Span(0),
+            Side::Source => self.context.timing.stored_wait(),
+            // A long wait would hold up the target's other requests. Unlike Kafka, Thalweg goes on
+            // loading remote records after it has responded.
+            Side::Target => self.context.timing.retry,
         };
         let limits = FetchLimits {
             bytes: self.fetch_bytes,

@@ -12,6 +12,7 @@ use super::tasks::{Context, check_code, copy_of, join_all, millis};
 use crate::admin::partition_stats::log_dirs_request;
 use crate::producer::ACKS_ALL;
 use crate::requests::{self, by_topic, topic_name};
+use crate::responses::Remote;
 use crate::{EARLIEST, LATEST, responses};
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
@@ -143,13 +144,15 @@ pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound)
             .map(|(it, ())| (&it.topic, it.index, timestamp));
         let mut request = requests::list_offsets(wanted);
         request.isolation_level = i8::from(bound == Bound::LastStable);
+        request.timeout_ms = request.timeout_ms.min(context.broker_timeout_ms());
         let partitions = request.topics.iter_mut().flat_map(|it| &mut it.partitions);
         for (partition, (route, ())) in partitions.zip(items) {
             partition.current_leader_epoch = route.leader_epoch;
         }
         // Version 4 has leader epochs. Every Kafka from 2.2 on offers version 5, with which a new
-        // leader reports no offset rather than an outdated one (KIP-207).
-        let response = context.call(peer, 4..=7, request).await?;
+        // leader reports no offset rather than an outdated one (KIP-207). Version 10 has the
+        // timeout.
+        let response = context.call(peer, 4..=10, request).await?;
         let listed = responses::offsets(&response);
         let listed = listed.filter(|it| it.code != 0 || it.value >= 0 || timestamp >= 0);
         let rows = Rows::from_iter(listed.map(|it| ((it.topic, it.index), (it.code, it.value))));
@@ -175,7 +178,8 @@ pub async fn offset_of(context: &Context<'_>, route: &Route, bound: Bound) -> Re
     list_offsets(context, routes, bound).await.remove(0)
 }
 
-/// Returns the size of a partition on its leader.
+/// Returns the size of a partition on its leader and in the object store, which is what
+/// `retention.bytes` limits.
 pub async fn partition_size(context: &Context<'_>, route: &Route) -> Result<i64, Failure> {
     let request = log_dirs_request(&[(route.topic.to_string(), route.index)]);
     let response = context.call(&route.peer, 1..=4, request).await?;
@@ -184,8 +188,14 @@ pub async fn partition_size(context: &Context<'_>, route: &Route) -> Result<i64,
         None,
         format_args!("reading the size of {route}"),
     )?;
-    let sizes = responses::sizes(&response).map(|(_, _, bytes)| bytes);
-    sizes.max().ok_or_else(|| omitted(route))
+    let sizes = responses::sizes(&response).map(|(_, _, size)| size);
+    let size = sizes.max_by_key(|it| it.local);
+    let size = size.ok_or_else(|| omitted(route))?;
+    if size.remote == Remote::Unknown {
+        let message = format!("the size of {route} in the object store is not known");
+        return Err(Failure::try_again(message));
+    }
+    Ok(size.local.saturating_add(size.remote.bytes().unwrap_or(0)))
 }
 
 /// Returns where the given leader epoch ends in each partition.

@@ -126,7 +126,12 @@ impl<'r> OffsetReset<'r> {
         only: &[i32],
         current: &Offsets,
     ) -> Result<Offsets, Failure> {
-        let mut earliest = admin.offsets_at(topic, EARLIEST)?;
+        // A group can skip to the end while the log start is unknown, as with a failed object store.
+        let lowest = match self.to {
+            ResetTo::Latest => LATEST,
+            _ => EARLIEST,
+        };
+        let mut earliest = admin.offsets_at(topic, lowest)?;
         let latest = admin.offsets_at(topic, LATEST)?;
         let interface = admin.connector().interface;
         let exists = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));

@@ -27,10 +27,11 @@ const SCAN_BYTES_MAX: u64 = 1 << 30;
 const FETCH_BYTES: usize = 4 << 20;
 const PARTITION_BYTES_MIN: usize = 16 << 10;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
-/// The records exist already, so a Fetch waits only for a new leader or for the disk.
+/// The records exist already, so a Fetch waits only for a new leader, the disk or the object store.
 const FETCH_WAIT_MS: i32 = 500;
-/// How many Fetch responses may lack any record before their partitions count as unavailable.
-const EMPTY_FETCHES_MAX: u32 = 3;
+/// How long a partition may return no record before it counts as unavailable. That is less than the
+/// time of any scan, so that its response can give the reason.
+const STALL_MAX: Duration = Duration::from_secs(3);
 /// The least size of a record besides its key, value and headers.
 const RECORD_FRAME_BYTES: usize = 7;
 
@@ -56,6 +57,21 @@ pub struct Seen {
     pub first_timestamp: Option<i64>,
 }
 
+/// The time of each partition's first empty Fetch response since it has advanced.
+#[derive(Default)]
+struct Stalls(BTreeMap<i32, Instant>);
+
+impl Stalls {
+    /// Notes an empty response, and returns whether they have lasted for `STALL_MAX`.
+    fn on_empty(&mut self, partition: i32, now: Instant) -> bool {
+        now.duration_since(*self.0.entry(partition).or_insert(now)) >= STALL_MAX
+    }
+
+    fn on_advanced(&mut self, partition: i32) {
+        self.0.remove(&partition);
+    }
+}
+
 pub struct Scanner {
     cluster: Cluster,
     isolation: IsolationLevel,
@@ -73,7 +89,7 @@ pub struct Scanner {
     pub uncommitted_offsets: u64,
     /// How often each partition has advanced. The least go first, since a Fetch may serve only one.
     advances: BTreeMap<i32, u32>,
-    empty_fetches: BTreeMap<i32, u32>,
+    stalls: Stalls,
 }
 
 impl Scanner {
@@ -90,7 +106,7 @@ impl Scanner {
             unavailable: BTreeMap::new(),
             uncommitted_offsets: 0,
             advances: BTreeMap::new(),
-            empty_fetches: BTreeMap::new(),
+            stalls: Stalls::default(),
         }
     }
 
@@ -153,7 +169,9 @@ impl Scanner {
         lookup.poll(&mut self.cluster, &mut Round::default())?;
         let wanted = lookup.wanted.into_iter();
         let (failed, at_end): (Vec<_>, Vec<_>) = wanted.partition(|(_, it)| *it == timestamp);
-        self.mark_leaderless(failed.into_iter().map(|(partition, _)| partition));
+        let why = "it has no leader, or its leader or the object store does not respond";
+        let failed = failed.into_iter().map(|it| (it.0, why.to_owned()));
+        self.unavailable.extend(failed);
         let found = lookup.found.into_iter().map(|it| (it.0, Some(it.1)));
         Ok(found.chain(at_end.iter().map(|it| (it.0, None))).collect())
     }
@@ -249,17 +267,17 @@ impl Scanner {
             }
             if range.start > before {
                 has_advanced = true;
+                self.stalls.on_advanced(partition);
                 *self.advances.entry(partition).or_default() += 1;
             }
         }
         // A throttled Fetch is empty too (KIP-219).
         if !has_advanced && reply.throttle_time_ms == 0 && !self.is_spent() {
             for partition in requested {
-                let count = self.empty_fetches.entry(*partition).or_default();
-                *count += 1;
-                if *count >= EMPTY_FETCHES_MAX {
-                    let why = "its leader returns no records before its end offset".to_owned();
-                    self.unavailable.entry(*partition).or_insert(why);
+                if self.stalls.on_empty(*partition, Instant::now()) {
+                    let why = "its leader returns no records before its end offset; if the topic \
+                               is tiered, the object store is slow or down";
+                    self.unavailable.entry(*partition).or_insert(why.to_owned());
                 }
             }
         }
@@ -368,4 +386,24 @@ fn size_of_record(record: &Record) -> usize {
         .map(|(key, value)| 2 + key.len() + length(value))
         .sum();
     RECORD_FRAME_BYTES + length(&record.key) + length(&record.value) + headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_that_advances_between_slow_reads_stays_available() {
+        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let second = |count| start + Duration::from_secs(count);
+
+        for count in 0..10 {
+            assert!(!stalls.on_empty(0, second(2 * count)));
+            assert!(!stalls.on_empty(0, second(2 * count + 2)));
+            stalls.on_advanced(0);
+        }
+
+        assert!(!stalls.on_empty(0, second(20)));
+        assert!(stalls.on_empty(0, second(20) + STALL_MAX));
+    }
 }
