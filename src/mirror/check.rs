@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::RunOptions;
 use crate::access::{self, Grant, Grants, Kind};
 use crate::batches::Reader;
-use crate::configs::{Described, NewTopic, create_topics, request_bytes_max};
+use crate::configs::{BrokerConfigs, Described, NewTopic, create_topics};
 use crate::copies::{Clusters, Situation};
 use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
@@ -19,6 +19,7 @@ use crate::routing::{Client, Route, Topology};
 use crate::selection::add_hidden;
 use crate::state::{STATE_TOPIC, TopicState, state_topic};
 use crate::tasks::{Context, about, is_unsupported, millis, some_of};
+use crate::tiering::lacks_store;
 use crate::topics::check_state;
 use thalweg_access::acl::{CLUSTER_NAME, Operation, ResourceType};
 use thalweg_base::Quoted;
@@ -198,8 +199,8 @@ impl CheckReport {
         keep: bool,
     ) -> Vec<NewTopic> {
         let (context, target) = (clusters.context, &situation.target.topology);
-        let bytes_max = request_bytes_max(&clusters.target, target).await;
-        let bytes_max = bytes_max
+        let brokers = BrokerConfigs::read(&clusters.target, target).await;
+        let bytes_max = (brokers.request_bytes_max)
             .unwrap_or(usize::MAX)
             .min(BATCH_BYTES_MAX.as_usize());
         let mut new = Vec::from_iter((!target.topics.contains_key(STATE_TOPIC)).then(state_topic));
@@ -207,6 +208,8 @@ impl CheckReport {
         for (position, name) in names.iter().enumerate() {
             if let Ok(configs) = situation.source.configs_of(name) {
                 self.check_configs(name, configs, bytes_max);
+                let is_untiered = configs.tiering.is_enabled && !brokers.has_store;
+                self.warnings.extend(is_untiered.then(|| lacks_store(name)));
             }
             let problems = self.problems.len();
             let checked = self.check_topic(context, situation, name, keep).await;

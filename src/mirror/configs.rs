@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::partitions::Results;
 use crate::routing::{Client, Topology};
 use crate::tasks::some_of;
+use crate::tiering::{STORE_ENABLED, Tiering};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_client::nonblocking::admin::Setting;
@@ -65,6 +66,7 @@ pub struct Described {
     /// The effective values of the copied keys.
     pub values: Configs,
     pub state: MirrorState,
+    pub tiering: Tiering,
     /// The keys that are set on the topic and are not copied.
     others: Vec<String>,
     /// Describes each value that was replaced, because the target would refuse it.
@@ -76,6 +78,7 @@ impl Described {
     pub fn of(entries: &[Setting<'_>]) -> Self {
         let mut described = Self::default();
         for &(key, value, is_set) in entries {
+            described.tiering.read(key, value);
             if COPIED.contains(&key) {
                 let nearest = nearest_value(key, value);
                 let remark = nearest.map(|it| format!("{key}={value} becomes {}", Quoted(it)));
@@ -89,6 +92,8 @@ impl Described {
                 described.others.push(key.to_owned());
             }
         }
+        let tiering = &described.tiering;
+        described.others.retain(|key| !tiering.passes_on(key));
         for &(_, difference, _) in entries.iter().filter(|it| it.0 == TIMESTAMP_DIFFERENCE) {
             for key in TIMESTAMP_LIMITS {
                 let limit = described.values.entry(key.to_owned()).or_default();
@@ -218,10 +223,23 @@ fn is_same(left: &str, right: &str) -> bool {
     }
 }
 
-/// Returns the size of the largest request that a cluster accepts, if that can be read.
-pub async fn request_bytes_max(client: &Client<'_>, topology: &Topology) -> Option<usize> {
-    let configs = client.broker_configs(topology, &[REQUEST_LIMIT]).await;
-    configs.get(REQUEST_LIMIT)?.parse().ok()
+/// The configs of the target's brokers that matter to the mirror, as far as they can be read.
+#[derive(Clone, Copy, Debug)]
+pub struct BrokerConfigs {
+    /// The size of the largest request that the cluster accepts.
+    pub request_bytes_max: Option<usize>,
+    pub has_store: bool,
+}
+
+impl BrokerConfigs {
+    pub async fn read(client: &Client<'_>, topology: &Topology) -> Self {
+        let keys = [REQUEST_LIMIT, STORE_ENABLED];
+        let configs = client.broker_configs(topology, &keys).await;
+        Self {
+            request_bytes_max: configs.get(REQUEST_LIMIT).and_then(|it| it.parse().ok()),
+            has_store: configs.get(STORE_ENABLED).is_some_and(|it| it == "true"),
+        }
+    }
 }
 
 pub fn with_state(mut configs: Configs, state: MirrorState) -> Configs {

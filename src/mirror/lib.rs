@@ -34,6 +34,7 @@ mod configs;
 mod later_writes;
 mod reports;
 mod run;
+mod tiering;
 mod topics;
 
 mod back;

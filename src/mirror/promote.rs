@@ -21,6 +21,7 @@ use crate::readiness::{Readiness, Severity, source_deleted};
 use crate::routing::{Client, Route};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, fail_with_all, some_of};
+use crate::tiering::{policy_conflict, with_valid_limits};
 use crate::topics::View;
 use thalweg_base::Quoted;
 use thalweg_base::Ticks;
@@ -219,6 +220,9 @@ async fn decide(
     let mut configs = Vec::new();
     for copy in copies {
         let source = situation.source.configs_of(&copy.name)?;
+        if let Some(why) = policy_conflict(source, copy.configs, copy.binding.keep) {
+            return Err(Failure::failed(format!("{}: {why}", copy.name)));
+        }
         let mut changed = source.changes_for(copy.configs, copy.binding.keep);
         // Retention begins only when the topic becomes writable.
         changed.retain(|key, _| !source.retention_values().contains_key(key));
@@ -301,8 +305,10 @@ pub async fn complete(
     let (mut writable, mut routes, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     for (name, id, promotion) in topics.iter().filter(|it| !it.2.is_complete) {
         // A topic that is writable already may have producers, which `read-only` would stall.
-        if view.configs_of(name)?.state != MirrorState::None {
-            let configs = with_state(promotion.retention.clone(), MirrorState::None);
+        let current = view.configs_of(name)?;
+        if current.state != MirrorState::None {
+            let retention = with_valid_limits(current, promotion.retention.clone());
+            let configs = with_state(retention, MirrorState::None);
             writable.push((name.clone(), configs));
             routes.extend(view.topology.routes(name)?);
         }

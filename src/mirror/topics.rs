@@ -8,13 +8,14 @@ use uuid::Uuid;
 use crate::RunOptions;
 use crate::access;
 use crate::checkpoint::{CaughtUp, Checkpoint};
-use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
+use crate::configs::{self, BrokerConfigs, Configs, Described, NewTopic, backup_configs};
 use crate::later_writes::{changed_reports, later_writes};
 use crate::network::Side;
 use crate::routing::{Client, Topology};
 use crate::selection::{Selected, add_hidden, copies_of};
 use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, millis};
+use crate::tiering::{enabling, lacks_store, policy_conflict, with_valid_limits};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
@@ -76,6 +77,8 @@ struct Plan {
     topics: Vec<NewTopic>,
     partitions: Vec<(Arc<str>, i32)>,
     configs: Vec<(Arc<str>, Configs)>,
+    /// The configs that tier a copy. They are sent apart, so that a refusal holds up no others.
+    tiering: Vec<(Arc<str>, Configs)>,
 }
 
 /// Runs the rounds, and keeps what they need to remember.
@@ -225,8 +228,7 @@ impl<'a> TopicSync<'a> {
                 round.obstacles.insert(name.clone(), failure);
             }
         }
-        self.perform(plan, &mut round).await?;
-        round.request_bytes_max = configs::request_bytes_max(&self.target, &target.topology).await;
+        self.perform(plan, &target.topology, &mut round).await?;
         self.note_later_writes([&source, &target], &mut round)
             .await?;
         self.forget_obstacles(&round, &target.topology).await?;
@@ -330,7 +332,7 @@ impl<'a> TopicSync<'a> {
             was_compacted: configs.is_compacted() || of_source.is_some_and(Described::is_compacted),
             retention: retention.unwrap_or_default(),
         };
-        let binding = plan_binding(name, topic.id, stored, seen, plan);
+        let binding = plan_binding(name, (topic.id, configs), stored, seen, plan);
         let stop = self.stop_of(topic.id, is_replaced, suspects);
         let checkpoint = |index| self.state.checkpoints.get(&(topic.id, index)).cloned();
         let copy = Copy {
@@ -367,7 +369,12 @@ impl<'a> TopicSync<'a> {
         suspects.contains(&id).then(created_again)
     }
 
-    async fn perform(&mut self, plan: Plan, round: &mut Round) -> Result<(), Failure> {
+    async fn perform(
+        &mut self,
+        mut plan: Plan,
+        topology: &Topology,
+        round: &mut Round,
+    ) -> Result<(), Failure> {
         let target = &mut self.target;
         for result in target.alter_configs(&plan.backups).await? {
             result?;
@@ -384,8 +391,15 @@ impl<'a> TopicSync<'a> {
         let added = target.add_partitions(&plan.partitions).await?;
         round.has_created |= added.iter().any(Result::is_ok);
         let altered = target.alter_configs(&plan.configs).await?;
-        let failures = added.into_iter().chain(altered).filter_map(Result::err);
-        round.errors.extend(failures);
+        let brokers = BrokerConfigs::read(target, topology).await;
+        round.request_bytes_max = brokers.request_bytes_max;
+        if !brokers.has_store {
+            let untiered = plan.tiering.drain(..);
+            round.remarks.extend(untiered.map(|it| lacks_store(&it.0)));
+        }
+        let tiered = target.alter_configs(&plan.tiering).await?;
+        let results = added.into_iter().chain(altered).chain(tiered);
+        round.errors.extend(results.filter_map(Result::err));
         Ok(())
     }
 }
@@ -405,9 +419,14 @@ fn plan_changes(
     }
     let configs = source.configs_of(name)?;
     round.remarks.extend(configs.remarks(name));
+    // This precedes the first append, so that a copy may be larger than the target's disks.
+    plan.tiering
+        .extend(enabling(configs, target).map(|it| (name.clone(), it)));
     // A topic that an operator has set to `mirroring` may have other records, which the source's
     // compaction must not delete. A checkpoint shows that a partition was validated.
-    let changes = configs.suspended().changes_for(target, copy.binding.keep);
+    let mut changes = configs.suspended().changes_for(target, copy.binding.keep);
+    let conflict = policy_conflict(configs, target, copy.binding.keep);
+    changes.retain(|key, _| conflict.is_none() || key != "cleanup.policy");
     if !changes.is_empty()
         && copy
             .checkpoints
@@ -415,15 +434,16 @@ fn plan_changes(
             .take(count as usize)
             .all(Option::is_some)
     {
-        plan.configs.push((name.clone(), changes));
+        plan.configs
+            .push((name.clone(), with_valid_limits(target, changes)));
     }
-    Ok(())
+    conflict.map_or(Ok(()), |why| Err(Failure::failed(format!("{name}: {why}"))))
 }
 
 /// Returns the binding of the target's topic `id`, and plans to store it if it has changed.
 fn plan_binding(
     name: &Arc<str>,
-    id: Uuid,
+    (id, configs): (Uuid, &Described),
     stored: Option<&Binding>,
     mut seen: Binding,
     plan: &mut Plan,
@@ -440,8 +460,8 @@ fn plan_binding(
         ..seen
     };
     if binding.keep && !was_kept {
-        plan.backups
-            .push((name.clone(), backup_configs().collect()));
+        let changes = with_valid_limits(configs, backup_configs().collect());
+        plan.backups.push((name.clone(), changes));
     }
     if stored != Some(&binding) {
         plan.state.push(Change::set(Key::Binding(id), &binding));
