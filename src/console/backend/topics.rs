@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::api::ApiError;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::BrokerId;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::api_error;
 use super::body::{Body, exact, invalid};
@@ -41,6 +42,7 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Fail
             "start_offset": exact(start),
             "end_offset": exact(end),
             "size_bytes": bytes,
+            "remote_bytes": logs.remote(topic, it.partition_index).bytes(),
         })
     });
     // DescribeConfigs needs a permission that Metadata does not.
@@ -53,12 +55,18 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Fail
         "is_internal": topic.is_internal,
         "durability": durability.map(Durability::name),
         "mirror_state": configs.as_deref().ok().map(mirror::state_of),
+        "is_tiered": logs.is_tiered(topic) || configs.iter().flatten().any(enables_tiering),
         "at_ms": at_ms,
         "partitions": rows.collect::<Value>(),
         "configs": config_rows.collect::<Value>(),
         "configs_error": configs.as_ref().err().map(|it| &it.message),
     });
     Ok((description, topic.partitions.len()))
+}
+
+fn enables_tiering(config: &DescribeConfigsResourceResult) -> bool {
+    let is_true = |value: &str| value.eq_ignore_ascii_case("true");
+    config.name.as_str() == "remote.storage.enable" && config.value.as_deref().is_some_and(is_true)
 }
 
 pub(super) fn create(body: &Body, admin: &Admin) -> Result<Value, ApiError> {

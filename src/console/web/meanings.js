@@ -24,7 +24,8 @@ export const MEANINGS = new Map([
   ["Index", "The disk space that locates the batches, and the state of their producers."],
   ["Dead bytes", "Deleted batches and padding, in files that are not reclaimed yet."],
   ["Spare files", "Disk space that is allocated for later writes."],
-  ["Stored", "The bytes of all replicas."],
+  ["Stored", "The bytes of all replicas, without those in an object store."],
+  ["Remote", "The bytes in the object store. They are unknown until each leader has listed them."],
   [
     "Busiest topics",
     "With thousands of active topics on another node, a quiet topic's row can be tens of seconds " +

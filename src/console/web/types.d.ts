@@ -196,6 +196,8 @@ interface Partition {
   start_offset: Decimal | null;
   end_offset: Decimal | null;
   size_bytes: Figure;
+  /** The bytes in the object store. Null if they are unknown, or the topic is not tiered. */
+  remote_bytes: Figure;
 }
 
 interface Topic {
@@ -209,6 +211,7 @@ interface Topic {
   is_internal: boolean;
   durability: "flushed" | "relaxed" | null;
   mirror_state: "none" | "mirroring" | "read-only" | null;
+  is_tiered: boolean;
 }
 
 type CopyState =

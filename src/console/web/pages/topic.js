@@ -30,14 +30,15 @@ import { mirrorNotice } from "./mirror.js";
 /** The rates of partitions are measured over this many polls. */
 const SAMPLES_MAX = 5;
 
-/** @type {Column<PartitionRow>[]} */
-const PARTITION_COLUMNS = [
+/** @type {(isTiered: boolean) => Column<PartitionRow>[]} */
+const partitionColumns = (isTiered) => [
   { label: "Partition", sort: "partition", cell: (it) => it.partition },
   { label: "Leader", sort: "leader", cell: (it) => it.leader ?? badge("No leader", "bad") },
   { label: "Replicas", kind: "optional", cell: replicas },
   numberColumn("Start offset", "start_offset", exact, "optional"),
   numberColumn("End offset", "end_offset", exact),
-  numberColumn("Size", "size_bytes", bytes),
+  numberColumn(isTiered ? "Local" : "Size", "size_bytes", bytes),
+  ...(isTiered ? [numberColumn("Remote", "remote_bytes", bytes)] : []),
   numberColumn("Records in", "rate", rate),
   {
     label: "Against the hottest",
@@ -59,6 +60,7 @@ export function topicPage(topic) {
       samples = [...samples, { atMs: data.at_ms, ends }].slice(-SAMPLES_MAX);
     }
     const rows = withRates(data.partitions, samples[0].ends, (data.at_ms - samples[0].atMs) / 1000);
+    const columns = partitionColumns(data.is_tiered);
     const state = listing("partition");
     const sortByRate = () => state.change({ sort: "rate", order: "desc" });
     const subject = { of: "topic", name: topic };
@@ -79,7 +81,7 @@ export function topicPage(topic) {
       h("div.columns", {}, groups(topic), session.may_describe_cluster && clients(topic)),
       card(
         "Partitions",
-        loaded(described, () => localTable(PARTITION_COLUMNS, rows, (it) => it.partition, state)),
+        loaded(described, () => localTable(columns, rows, (it) => it.partition, state)),
         h("button.small", { onclick: sortByRate }, "Hottest first"),
       ),
       topicConfigs(data),
@@ -134,7 +136,7 @@ function replicas(it) {
 }
 
 /** @param {Topic} topic @param {TopicRow} [row] */
-function stats({ partitions }, row) {
+function stats({ partitions, is_tiered: isTiered }, row) {
   const isKnown = partitions.every((it) => it.start_offset && it.end_offset);
   const offsets = partitions.reduce(
     (sum, it) => sum + BigInt(it.end_offset ?? 0) - BigInt(it.start_offset ?? 0),
@@ -147,9 +149,16 @@ function stats({ partitions }, row) {
     stat("Records in", rate(row?.in_records_per_second), byteRate(row?.in_bytes_per_second)),
     stat("Records out", rate(row?.out_records_per_second), byteRate(row?.out_bytes_per_second)),
     stat("Stored", bytes(row?.stored_bytes), `${exact(isKnown ? offsets : null)} offsets`),
+    isTiered && stat("Remote", bytes(remoteBytes(partitions)), "in the object store"),
     stat("Errors", rate(row?.errors_per_second), "in Produce and Fetch"),
     stat("Under-replicated", exact(lacking), `of ${plural(partitions.length, "partition")}`),
   );
+}
+
+/** Returns the sum, or null if any part is unknown. @param {Partition[]} partitions */
+function remoteBytes(partitions) {
+  if (partitions.some((it) => it.remote_bytes === null)) return null;
+  return partitions.reduce((sum, it) => sum + (it.remote_bytes ?? 0), 0);
 }
 
 /** @param {string} topic */
