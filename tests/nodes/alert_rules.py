@@ -38,6 +38,7 @@ FETCH = 'thalweg_request_seconds_bucket{api="Fetch",le="%s"}'
 TURNS = 'thalweg_turn_seconds_bucket{le="%s"}'
 LAG = 'thalweg_group_lag_seconds{group="g",topic="t"}'
 STALLED = 'thalweg_group_status{group="g",status="stalled"}'
+HELD = 'thalweg_cleanup_held{reason="%s"}'
 #: Each node's series. Where an alert has a limit, they are close to it.
 HEALTHY: dict[str, float | Rate] = {
     "up": 1,
@@ -47,6 +48,8 @@ HEALTHY: dict[str, float | Rate] = {
     "thalweg_disk_free_bytes": 51,
     "thalweg_disk_reserve_bytes": 40,
     "thalweg_disk_size_bytes": 100,
+    HELD % "remote_store": 0,
+    "thalweg_remote_missing_ranges": 0,
     **{PRODUCE % bound: Rate(100) for bound in ("0.5", "1", "+Inf")},
     # A fetch waits for as long as its client wishes.
     FETCH % "0.5": Rate(0), FETCH % "1": Rate(100), FETCH % "+Inf": Rate(100),
@@ -74,6 +77,8 @@ FAULTS: list[tuple[str, Fault]] = [
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 49})),
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 20})),
     ("DiskFull", Fault(0, {"thalweg_journal_full": 1})),
+    ("ObjectStoreFailing", Fault(5, {HELD % "remote_store": 1})),
+    ("RemoteRecordsMissing", Fault(0, {"thalweg_remote_missing_ranges": 1})),
     ("ProduceSlow", Fault(10, {PRODUCE % "0.5": Rate(50)})),
     ("EventLoopSlow", Fault(5, {TURNS % "0.01": Rate(50)})),
     ("GroupLagging", Fault(5, {LAG: 310})),
@@ -94,11 +99,13 @@ FAULTS: list[tuple[str, Fault]] = [
     ("CertificateReloadFailed", Fault(1, {"thalweg_certificate_reload_failed": 1})),
     ("LoginsFailing", Fault(5, {"thalweg_failed_logins_total": Rate(20)})),
 ]
-#: Changes that no alert may report: a failover, and a restart that resets counters.
+#: Changes that no alert may report: a failover, a restart that resets counters, and moves that
+#: wait for a transaction.
 HARMLESS: list[dict[str, float | Rate]] = [
     {},
     {"thalweg_leader_changes_total": 30},
     {"thalweg_journal_damaged_reads_total": 0, "thalweg_leader_changes_total": 0},
+    {HELD % "remote_moves_wait": 1},
 ]
 
 

@@ -54,7 +54,7 @@ impl Panel {
 }
 
 /// Returns the title and panels of each row.
-pub(super) fn rows() -> [(&'static str, Vec<Panel>); 8] {
+pub(super) fn rows() -> [(&'static str, Vec<Panel>); 9] {
     [
         ("Health", health()),
         ("Latency and lag", latency_and_lag()),
@@ -63,6 +63,7 @@ pub(super) fn rows() -> [(&'static str, Vec<Panel>); 8] {
         ("Requests", requests()),
         ("Nodes", nodes()),
         ("Replication", replication()),
+        ("Tiered storage", tiered_storage()),
         ("Security", security()),
     ]
 }
@@ -304,6 +305,28 @@ fn replication() -> Vec<Panel> {
         lines("Follower lag", "s", follower_lag())
             .about("Age of the oldest data that a connected follower has not acknowledged.")
             .bad(SLOW_PRODUCE),
+    ]
+}
+
+fn tiered_storage() -> Vec<Panel> {
+    let bytes = [
+        ("in the object store", "thalweg_remote_bytes"),
+        ("due to move", "thalweg_remote_due_bytes"),
+    ];
+    let bytes = bytes.map(|(legend, metric)| total(legend, gauge(metric, NODE)));
+    let traffic = [
+        ("uploaded", "thalweg_remote_uploaded_bytes_total"),
+        ("fetched", "thalweg_remote_fetched_bytes_total"),
+    ];
+    let traffic = traffic.map(|(legend, metric)| total(legend, rate(metric, NODE)));
+    let errors = per_node("sum", rate("thalweg_remote_errors_total", NODE));
+    vec![
+        several("Remote bytes", "bytes", bytes.into())
+            .about("Of the partitions that are listed. If the due bytes grow, the disks fill."),
+        several("Object store traffic", "binBps", traffic.into())
+            .about("Bytes that leaders move to the object store, and read back from it."),
+        lines("Object store errors per second", "short", errors)
+            .about("Failed requests, which are repeated. `thalweg cluster status` has the cause."),
     ]
 }
 

@@ -43,6 +43,21 @@ groups:
           description: >-
             Delete topics, shorten their retention, or add space. `thalweg cluster status` shows
             what fills the disk.
+      - alert: ThalwegObjectStoreFailing
+        expr: max by (job, instance) (thalweg_cleanup_held{reason="remote_store"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store."
+          description: >-
+            Old records cannot be read or moved, so the disk fills. `thalweg cluster status` names
+            the cause.
+      - alert: ThalwegRemoteRecordsMissing
+        expr: sum by (job, instance) (thalweg_remote_missing_ranges) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Records are missing from the object store, or are damaged there."
+          description: "The log of {{ $labels.instance }} names them, and the offset to seek to."
       - alert: ThalwegProduceSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)
