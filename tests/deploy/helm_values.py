@@ -6,6 +6,7 @@ from harness import wait_for
 OUTSIDE = {"enabled": True, "allowInsecure": True}
 NODE_PORTS = OUTSIDE | {"type": "NodePort"}
 TOPIC: Object = {"name": "a", "partitions": 6, "replicas": 3}
+BUCKET: Object = {"url": "s3://records/prod"}
 #: Values, and a part of the message that refuses them.
 REFUSED: list[tuple[Object, str]] = [
     ({"replicas": 3}, "'replicas' not allowed"),
@@ -48,6 +49,12 @@ REFUSED: list[tuple[Object, str]] = [
     ({"topics": [TOPIC | {"replicas": 4}]}, "more replicas than there are nodes"),
     ({"topics": [TOPIC, TOPIC]}, "declared twice"),
     ({"topics": [TOPIC], "config": {"create.topics": "b:1:1"}}, "Set only one of them"),
+    ({"tieredStorage": {"url": "file:///data/tier"}}, "/tieredStorage/url"),
+    ({"tieredStorage": {"url": "s3://id:secret@records"}}, "/tieredStorage/url"),
+    ({"tieredStorage": {"secret": "a"}}, "without tieredStorage.url"),
+    ({"tieredStorage": BUCKET | {"options": {"region": "a\nnode.id=7"}}}, "/options/region"),
+    ({"tieredStorage": BUCKET | {"options": {"secret_access_key": "a"}}}, "in a ConfigMap"),
+    ({"config": {"remote.log.storage.option.token": "a"}}, "See tieredStorage in values.yaml"),
 ]
 #: The values that no replayed cluster has.
 OTHER: Object = {
@@ -90,8 +97,33 @@ def check_values(api: ApiServer) -> None:
     for text in ("kind: Secret", "NetworkPolicy", "PodDisruptionBudget", "podAntiAffinity",
                  "kind: ServiceAccount", "runAsUser", "runAsGroup", "fsGroup:"):
         assert text not in rendered, text
+    check_tiered_storage(api, template)
     apply_rendered(api)
     print("the chart passes the linter, and refuses bad values")
+
+
+def check_tiered_storage(api: ApiServer, template: str) -> None:
+    """The credentials come from a Secret, or from an annotated service account."""
+    def render(values: Object) -> str:
+        file = api.folder / "tiered.yaml"
+        file.write_text(api.must(template, values))
+        api.must(f"kubectl apply --dry-run=server --validate=strict -f {file}")
+        return " ".join(file.read_text().split())
+
+    options = {"region": "eu-west-1", "allow_http": True}
+    with_secret = render({"tieredStorage": BUCKET | {"options": options, "secret": "bucket"}})
+    account = {"create": True, "automount": True, "annotations": {"cloud.test/role": "writer"}}
+    with_account = render({"tieredStorage": BUCKET | {"metadataCredentials": True},
+                           "serviceAccount": account})
+
+    for text in ("remote.log.storage.url=s3://records/prod ", "storage.option.region=eu-west-1 ",
+                 "storage.option.allow_http=true ", 'envFrom: - secretRef: name: "bucket"'):
+        assert text in with_secret, text
+    for text in ("metadata.credentials.enable=true ", "cloud.test/role: writer",
+                 'serviceAccountName: "other"', "automountServiceAccountToken: true"):
+        assert text in with_account and text not in with_secret, text
+    assert "envFrom" not in with_account
+    assert "remote.log" not in render({"tieredStorage": None})
 
 
 def apply_rendered(api: ApiServer) -> None:

@@ -82,6 +82,20 @@ storage:
   # Empty means the default storage class.
   className: ""
 
+# The bucket to which topics with remote.storage.enable=true move their old records. See
+# src/docs/tiered-storage.md. A change restarts the pods one at a time.
+tieredStorage:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Empty means no tiered storage.
+  url: ""
+  # The keys remote.log.storage.option.NAME that are no secrets, such as `region: eu-west-1`.
+  options: {}
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and
+  # AWS_SECRET_ACCESS_KEY. A broker reads it when it starts. For the cloud's workload identity,
+  # leave this empty, and set serviceAccount.create and serviceAccount.annotations.
+  secret: ""
+  # Lets the brokers ask the metadata service for credentials, as on GKE or with an instance role.
+  metadataCredentials: false
+
 # Further broker keys of src/docs/config-keys.md, such as `log.retention.ms: 3d`. A change restarts
 # the pods one at a time, and an unknown key stops the first of them.
 config: {}
@@ -192,7 +206,8 @@ podLabels: {}
 commonLabels: {}
 clusterDomain: cluster.local
 
-# The broker does not use the API of Kubernetes, but policies and meshes may need an account.
+# The broker does not use the API of Kubernetes, but policies, meshes and the credentials of
+# tieredStorage may need an account.
 serviceAccount:
   create: false
   # Empty means NAME if the account is created, and otherwise the namespace's default account.

@@ -125,6 +125,18 @@ super.users=User:{{ .Values.auth.admin }}
 {{- with .Values.topics }}
 create.topics={{ include "thalweg.topics" . }}
 {{- end }}
+{{- with .Values.tieredStorage }}
+{{- if .url }}
+remote.log.storage.url={{ .url }}
+{{- range $name, $value := .options }}
+remote.log.storage.option.{{ $name }}=
+  {{- if kindIs "string" $value }}{{ $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{- end }}
+{{- if .metadataCredentials }}
+remote.log.storage.metadata.credentials.enable=true
+{{- end }}
+{{- end }}
+{{- end }}
 {{- range $key, $value := .Values.config }}
 {{- /* Helm reads `on` and `off` as booleans, which these two keys do not take. */}}
 {{- if and (kindIs "bool" $value) (has (replace "-" "." $key) (list "console" "zero.copy.send")) }}

@@ -59,6 +59,11 @@ spec:
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with (default dict .Values.tieredStorage).secret }}
+      envFrom:
+        - secretRef:
+            name: {{ quote . }}
+      {{- end }}
       command: [sh, /etc/thalweg/config/start.sh]
       args:
         - --config=/etc/thalweg/config/server.properties

@@ -61,6 +61,7 @@
     "initialNodes" "controller\\.(quorum\\.(voters|bootstrap\\.servers)|listener\\.names)"
     "external" "listen|advertise|(advertised\\.)?listeners|listener\\.security\\.protocol\\.map"
     "storage" "data\\.dir|log\\.dirs?"
+    "tieredStorage" "remote\\.log\\.storage\\.(url|option\\..*|metadata\\.credentials\\.enable)"
     "cores" "cores"
     "ioUring" "driver"
     "serviceMonitor" "metrics"
@@ -86,6 +87,18 @@
 {{- end }}
 {{- if gt (int (get .Values.config "default.replication.factor")) $nodes }}
   {{- fail "config: default.replication.factor is greater than nodes, so topics would fail." }}
+{{- end }}
+
+{{- with .Values.tieredStorage }}
+  {{- if and (not .url) (or .options .secret .metadataCredentials) }}
+    {{- fail "tieredStorage has no effect without tieredStorage.url." }}
+  {{- end }}
+  {{- range $name, $_ := .options }}
+    {{- if regexMatch "(secret|token|key|key_base64|access_key_id)$" $name }}
+      {{- fail (cat "tieredStorage.options:" $name "would be readable in a ConfigMap. Put its"
+          "environment variable into the Secret of tieredStorage.secret.") }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- if and .Values.topics (or (hasKey .Values.config "create.topics")
