@@ -79,6 +79,25 @@ class Kafka(Cluster):
         self.launch(node, self.program("kafka.Kafka", path))
 
 
+class TieredKafka(Kafka):
+    """One broker whose remote tier is a directory. `plugin` has the jar of LocalTieredStorage."""
+
+    def __init__(self, thalweg: str, folder: str, jars: str, plugin: str) -> None:
+        super().__init__(thalweg, folder, 1, jars, {
+            "remote.log.storage.system.enable": "true",
+            "remote.log.storage.manager.class.name":
+                "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
+            "remote.log.storage.manager.class.path": f"{plugin}/*",
+            "rsm.config.dir": f"{folder}/remote",
+            "remote.log.metadata.manager.listener.name": "CLIENTS",
+            "rlmm.config.remote.log.metadata.topic.replication.factor": 1,
+            "rlmm.config.remote.log.metadata.topic.min.isr": 1,
+            "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
+            "remote.log.manager.task.interval.ms": 200, "log.initial.task.delay.ms": 0,
+            "log.retention.check.interval.ms": 200, "log.segment.delete.delay.ms": 0})
+        os.makedirs(f"{folder}/remote")
+
+
 class KafkaWithZooKeeper(Kafka):
     """One broker of a version before KRaft. ZooKeeper has the broker's port for peers."""
 

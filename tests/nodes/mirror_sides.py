@@ -24,7 +24,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from harness import TIMEOUT_S, wait_for
-from raw_client import Connection, array, frame, number_at, string
+from raw_client import Connection, array, compact_array, compact_string, frame, number_at, string
 
 ANSWER_S = 5
 #: On a busy machine, a JVM can take minutes until it works.
@@ -220,6 +220,24 @@ def fetch(link: Connection, topic: str, partition: int, offset: int) -> list[Bat
         batches.append(Batch(base, bytes(response[at + 16:at + 12 + length])))
         at += 12 + length
     return batches
+
+
+def list_offset(side: Side, topic: str, timestamp: int, partition: int = 0) -> tuple[int, ...]:
+    """Sends a ListOffsets of version 11 to a single broker, for timestamps that librdkafka lacks.
+
+    Returns the error, the timestamp, the offset and the leader epoch.
+    """
+    wanted = compact_array([struct.pack(">iiqb", partition, -1, timestamp, 0)])
+    topics = compact_array([compact_string(topic) + wanted + b"\0"])
+    request = frame(2, 11, struct.pack(">bib", 0, -1, 0) + topics + struct.pack(">ib", 30_000, 0))
+    with Connection(int(side.servers.split(":")[1])) as link:
+        # The header's tags, the throttle time, the topic and the partition's index come first.
+        return struct.unpack_from(">hqqi", link.call(request), 1 + 4 + 2 + len(topic) + 1 + 4)
+
+
+def local_start(side: Side, topic: str, partition: int = 0) -> int:
+    """Returns the first offset that a single broker has on its disk."""
+    return list_offset(side, topic, -4, partition)[2]
 
 
 def await_copied(source: Side, target: Side, *topics: str) -> None:

@@ -48,11 +48,11 @@ class Node(Cluster):
 
 
 @contextlib.contextmanager
-def volume(folder):
+def volume(folder, size=VOLUME_BYTES):
     image, path = Path(folder, "image"), Path(folder, "volume")
     path.mkdir()
     with open(image, "wb") as file:
-        file.truncate(VOLUME_BYTES)
+        file.truncate(size)
     try:
         try:
             subprocess.run(["mkfs.ext4", "-q", image], check=True)

@@ -19,6 +19,7 @@ on_change 'src/admin' apache
 on_change 'src/server' small_volume stalled_core
 on_change 'src/store' tiered_azurite tiered_gcs_client
 on_change 'src/mirror src/cli/mirror' mirror_move mirror_secured mirror_kept mirror_cases
+on_change 'src/tier src/mirror/tiering.rs' tiered_move
 on_change 'src/client/nonblocking src/client/compare' mirror_cases
 on_change 'src/console src/docs/http-api.md' console_manage http_api
 on_change 'src/schema' decoding
