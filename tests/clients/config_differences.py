@@ -67,6 +67,8 @@ OURS_ONLY = {
         "peer.address": OWN,
         "peer.join": OWN,
         "peer.secret.file": OWN,
+        "remote.log.storage.metadata.credentials.enable": OWN,
+        "remote.log.storage.url": OWN,
         "replica.alter.log.dirs.io.max.bytes.per.second": UNTOLD,
         "request.memory.bytes": OWN,
         "shards": OWN,
@@ -79,7 +81,7 @@ KAFKAS_ONLY = {
     "topic": {},
     "broker": {
         "config.providers cordoned.log.dirs": "refused in a file, too: they would be overlooked",
-        "follower.fetch.last.tiered.offset.enable": "there is no tiered storage",
+        "follower.fetch.last.tiered.offset.enable": "a new follower copies only local records",
         "group.consumer.*assignment.interval.ms":
             "a group's partitions are given out as soon as its members change",
         "sasl.* ssl.* security.* delegation.token.* principal.builder.class "
@@ -91,7 +93,7 @@ KAFKAS_ONLY = {
         "transaction.* add.partitions.to.txn.*": "how Kafka stores and retries them",
         "share.* group.share.* group.streams.* group.coordinator.*":
             "threads, classes and bounds as Kafka has them",
-        "remote.log.*": "there is no tiered storage",
+        "remote.log.*": "tiered storage has no plugins, and no topic for its metadata",
         "metric.* metrics.* kafka.metrics.* telemetry.* *.policy.class.name":
             "no program of Java's runs here",
         "log.* offsets.* *.purgatory.purge.interval.requests": "files and tasks as Kafka has them",

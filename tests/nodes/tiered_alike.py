@@ -32,7 +32,7 @@ NOW_MS = time.time_ns() // 10**6
 OLDEST_MS, OLD_MS = NOW_MS - 300 * MINUTE_MS, NOW_MS - 120 * MINUTE_MS
 #: An object has at most `segment.bytes`, so each old part fills several.
 COMMON = {"retention.ms": -1, "segment.bytes": 1 << 20}
-TIERING = {"remote.storage.enable": "true", "local.retention.ms": 30 * MINUTE_MS}
+TIERING = {"remote.storage.enable": "true", "local.retention.ms": str(30 * MINUTE_MS)}
 EARLIEST, LATEST, LARGEST_TIMESTAMP = -2, -1, -3
 
 
@@ -208,12 +208,11 @@ class Comparison:
 
 
 def check_mirror(source: Comparison, target_node: ConsoleNode) -> None:
-    """The copy is tiered and equal, follows a deletion, and takes a short retention."""
+    """The copy is tiered and equal, follows a deletion, and keeps its own local limit."""
     side, target = source.side, Side(target_node.servers)
     mirror = Mirror(source.node.thalweg, target_node.folder, side.servers, target.servers)
     mirror.copy("--skip", "groups")
-    assert TIERING.items() <= {(key, int(it) if it.isdigit() else it)
-                               for key, it in target.configs(TIERED).items() if it}
+    assert TIERING.items() <= target.configs(TIERED).items()
     assert target.configs(PLAIN)["remote.storage.enable"] == "false"
     target.set_config(TIERED, "local.retention.ms", 1)
     target_node.until("the copy moves", lambda: local_start(target, TIERED) == side.ends(TIERED)[0])
@@ -228,6 +227,54 @@ def check_mirror(source: Comparison, target_node: ConsoleNode) -> None:
         assert target.starts(topic) == [starts[0] + 11, starts[1]], topic
         assert_same_batches(side, target, topic)
     mirror.succeeds("verify", "--skip", "groups")
+
+
+def check_compacted_source(source: Comparison, target_node: ConsoleNode) -> None:
+    """A tiered copy cannot follow its source into compaction, but follows its other configs."""
+    side, target = source.side, Side(target_node.servers)
+    mirror = Mirror(source.node.thalweg, target_node.folder, side.servers, target.servers,
+                    ["--skip", "groups"], ["--topics", "state"])
+    side.create("state", 1, TIERING)
+    mirror.copy()
+    source.node.run("config", "set", "--topic", "state", "remote.storage.enable=false",
+                    "remote.log.delete.on.disable=true")
+    source.node.run("config", "set", "--topic", "state", "cleanup.policy=compact", "segment.ms=7")
+
+    output = mirror.fails("its tiered copy cannot be", "run", "--until-caught-up")
+
+    configs = target.configs("state")
+    assert "INVALID_CONFIG" not in output, output
+    assert (configs["remote.storage.enable"], configs["segment.ms"]) == ("true", "7")
+    target.delete("state")
+    mirror.copy()
+    assert target.configs("state")["cleanup.policy"] == "compact"
+
+
+def check_outage(both: Comparison) -> None:
+    """After a restart without its objects, the node's tools respond, and show what is unknown."""
+    node, ends = both.node, both.side.ends(TIERED)
+    bucket = Path(node.folder, "bucket")
+    node.end([1], signal.SIGTERM)
+    bucket.rename(away := bucket.with_name("away"))
+    bucket.mkdir()
+    node.start(1)
+    node.await_ready()
+
+    [described] = json.loads(node.run("topic", "describe", TIERED, "--output", "json"))
+    shown = json.loads(node.api(f"topics/{TIERED}")[1])
+    page = node.read(TIERED)
+    node.run("group", "reset-offsets", "skipping", "--topic", TIERED, "--to-latest", "--execute")
+
+    assert shown["is_tiered"]
+    for partitions in described["partitions"], shown["partitions"]:
+        figures = [(it["start_offset"], int(it["end_offset"]), it["remote_bytes"])
+                   for it in partitions]
+        assert figures == [(None, end, None) for end in ends], figures
+    assert not page["is_complete"] and "object store" in str(page["unavailable_partitions"]), page
+    assert both.side.committed("skipping") == {(TIERED, it): ends[it] for it in PARTITIONS}
+    node.until("the status names the store", lambda: "store" in node.status_text(node.servers))
+    away.rename(bucket)
+    both.await_starts(both.side.starts(PLAIN))
 
 
 def main(thalweg: str, folder: str) -> None:
@@ -261,7 +308,11 @@ def main(thalweg: str, folder: str) -> None:
         with node_with_store(thalweg, f"{folder}/target") as target:
             target.await_ready()
             check_mirror(both, target)
+            check_compacted_source(both, target)
         print("the mirror's copies are equal", flush=True)
+
+        check_outage(both)
+        print("the tools respond while the store fails", flush=True)
 
         check_retention(both)
         print("retention deletes the same records", flush=True)

@@ -83,7 +83,11 @@ def main(thalweg: str, folder: str, jars: str, plugin: str) -> None:
 
         assert TIERING.items() <= target.configs(TOPIC).items()
         print(mirror.succeeds("verify"), flush=True)
+        # A copy has no retention, so it accepts a local limit above the source's total one.
+        retention_ms = source.configs(TOPIC)["retention.ms"]
+        target.set_config(TOPIC, "local.retention.ms", 2 * int(retention_ms))
         mirror.succeeds("promote", TOPIC)
+        assert target.configs(TOPIC)["local.retention.ms"] == retention_ms
         check_records(target)
         assert target.write(TOPIC, ["new"]) == [RECORDS // PARTITIONS]
         stored = sum(it.stat().st_size for it in bucket.glob("*/*/*.log"))

@@ -16,7 +16,7 @@ const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 27] = [
+const PAGES: [&str; 28] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/kubernetes.md",
@@ -27,6 +27,7 @@ const PAGES: [&str; 27] = [
     MIRROR_PAGE,
     "src/docs/recovery.md",
     "src/docs/set-aside.md",
+    "src/docs/tiered-storage.md",
     "src/docs/security.md",
     "src/docs/operations.md",
     "src/docs/console.md",

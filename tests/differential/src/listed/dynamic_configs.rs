@@ -20,7 +20,7 @@ pub const LISTED: &[Listed] = &[
     listed("*AlterConfigs", &["dynamic/*, log.local.retention.ms=-1"], &[
         ["responses[*].error_code", "42", "0"],
         ["responses[*].error_message", "<some>", "null"],
-    ],  "without tiered storage nothing is local, so that nothing local outlives the rest"),
+    ],  "local limits are checked for each tiered topic, and not among the brokers' defaults"),
     listed("*AlterConfigs", &["dynamic/one, min.insync.replicas=1"], &[
         ["responses[1000].error_code", "40", "0"],
         ["responses[1000].error_message", "<some>", "null"],
