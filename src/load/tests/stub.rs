@@ -75,6 +75,8 @@ pub enum Fault {
     NoEnds,
     /// Delays every fetch by this long.
     SlowFetches(Duration),
+    /// Withholds the records from this number of fetches, as while they load from an object store.
+    EmptyFetches(u64),
     /// After this number of fetches, flips a bit in the last record of every batch.
     SpoilFetches(u64),
     /// Advertises Produce and Fetch only up to these versions, and disconnects on newer ones.
@@ -558,7 +560,8 @@ fn fetch(request: &FetchRequest, broker_id: BrokerIndex, world: &Mutex<World>) -
                 let bytes = world.partitions[&key].from(requested.fetch_offset, corrupts);
                 found += bytes.len();
                 world.fetched += u64::from(!bytes.is_empty());
-                response.with_records(Some(Bytes::from(bytes)))
+                let is_empty = matches!(fault, Fault::EmptyFetches(it) if world.fetched <= it);
+                response.with_records((!is_empty).then(|| Bytes::from(bytes)))
             };
             FetchableTopicResponse::default()
                 .with_topic(topic.topic.clone())

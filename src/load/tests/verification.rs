@@ -36,6 +36,20 @@ fn check_caught(fault: Fault, found: impl Fn(&Outcome) -> u64) {
 }
 
 #[test]
+fn many_empty_fetches_mean_lost_records_only_if_the_topic_is_not_tiered() {
+    let holds = |is_tiered: bool| {
+        let outcome = outcome(Fault::EmptyFetches(100), |plan| {
+            (plan.workload, plan.partitions) = (Workload::Produce, 1);
+            plan.configs = vec![("remote.storage.enable".into(), is_tiered.to_string())];
+        });
+        outcome.holds()
+    };
+
+    assert!(holds(true));
+    assert!(!holds(false));
+}
+
+#[test]
 fn a_correct_broker_passes_verification_in_every_workload() {
     for workload in [
         Workload::Produce,
