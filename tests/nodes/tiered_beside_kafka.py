@@ -119,14 +119,14 @@ def compare_offsets(sides: list[Side]) -> None:
     agree("t", 0, 0, -1, -1)
     for side in sides:
         side.write("t", range(3))
-    agree("t", 0, 0, -1, -1)
+    agree("t", 0, 0, -1, 0)
 
     # Kafka closes the active segment too once all its records are past the local retention.
     for side in sides:
         write_old(side, "t")
         side.set_config("t", "local.retention.ms", 1)
     end = 3 + RECORDS
-    agree("t", 0, end, end - 1, end)
+    agree("t", 0, end, end - 1, -1)
     for side in sides:
         side.set_config("t", "local.retention.ms", -1)
         side.write("t", range(3))
