@@ -1,7 +1,9 @@
 //! The broker config keys of automatic balancing. Kafka has none of them.
 
 use thalweg_base::Span;
-use thalweg_cluster::balance::{DELAY_KEY, ENABLE_KEY, EXCLUDED_KEY, RATE_KEY, Settings};
+use thalweg_cluster::balance::{
+    DEAD_NODE_KEY, DELAY_KEY, ENABLE_KEY, EXCLUDED_KEY, RATE_KEY, Settings,
+};
 use thalweg_log::config_table::Bounds::Between;
 use thalweg_log::config_table::ConfigKind::{Boolean, List, Long};
 
@@ -10,6 +12,12 @@ use super::in_force::InForce;
 
 /// The keys, sorted by name.
 pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
+    key(DEAD_NODE_KEY, Long, "1800000")
+        .bounds(Between(100, 1 << 40))
+        .dynamic()
+        .doc(
+            "How long a node must be the only one that is down before its replicas move to others.",
+        ),
     key(DELAY_KEY, Long, "300000")
         .bounds(Between(100, 1 << 40))
         .dynamic()
@@ -17,14 +25,16 @@ pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
             "How long a cluster must be healthy, and without manual placements, before each check \
              of its balance.",
         ),
-    key(ENABLE_KEY, Boolean, "true")
-        .dynamic()
-        .doc("The controller moves leaders and replicas until the nodes are evenly loaded."),
+    key(ENABLE_KEY, Boolean, "true").dynamic().doc(
+        "The controller moves leaders and replicas until the nodes are evenly loaded, and \
+             replaces dead nodes.",
+    ),
     key(EXCLUDED_KEY, List, "")
         .dynamic()
         .doc("Topics whose replicas and leaders balancing leaves where they are."),
     key(RATE_KEY, Long, "33554432").at_least(1).dynamic().doc(
-        "Bytes a second that a node receives for balancing, or from a node that is being emptied.",
+        "Bytes a second that a node receives for balancing, or for a node that is being emptied or \
+         replaced.",
     ),
 ];
 
@@ -37,6 +47,7 @@ impl InForce<'_> {
         Settings {
             is_enabled: self.set(ENABLE_KEY).next().map(|_| number(ENABLE_KEY) == 1),
             delay: Span::millis(number(DELAY_KEY)),
+            dead_node_delay: Span::millis(number(DEAD_NODE_KEY)),
             rate: number(RATE_KEY),
             excluded: excluded.map(str::to_owned).collect(),
         }

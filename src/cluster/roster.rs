@@ -26,7 +26,7 @@ use thalweg_base::NodeId;
 /// The most partitions that a refusal names.
 const PARTITIONS_NAMED_MAX: usize = 10;
 
-/// The membership state beside the registrations. It is empty until an operator changes it.
+/// The membership state beside the registrations. It is empty until nodes change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Roster {
@@ -47,6 +47,11 @@ pub struct Roster {
     /// The nodes that get no new replicas, and that the controller empties: see `balance`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub cordoned: BTreeSet<NodeId>,
+    /// The nodes that the controller itself has cordoned, because they were down for long. It
+    /// empties them too, but they get new partitions like any node that is down. A release before
+    /// `MetadataVersion::Tiering` ignores this field, and so only stops emptying them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub dead: BTreeSet<NodeId>,
     /// While the controller moves replicas: the bytes a second that a node receives for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub move_rate: Option<u64>,
@@ -246,6 +251,7 @@ impl Metadata {
                     roster.reserved.remove(&node);
                     roster.observers.remove(&node);
                     roster.cordoned.remove(&node);
+                    roster.dead.remove(&node);
                     roster.removed.insert(node);
                     let of_node = self.sets().filter(|set| set.nodes.contains(&node));
                     sets.extend(of_node.map(|set| set.tombstone()));

@@ -121,8 +121,10 @@ impl Voting {
         ready().next()?;
         let timeout = Limit::VoterTimeout.scaled_in_tests(VOTER_TIMEOUT, Span::seconds(2));
         let mut down = self.down_since.iter();
-        let (node, _) =
-            down.find(|(node, at)| now.since(**at) >= timeout && view.can_spare(**node))?;
+        // The cluster must tolerate another failure once a dead node's replicas are replaced.
+        let is_due =
+            |node: &NodeId, at: Ticks| now.since(at) >= timeout || roster.dead.contains(node);
+        let (node, _) = down.find(|(node, at)| is_due(node, **at) && view.can_spare(**node))?;
         Some(Step::Change(Change::Learner(*node)))
     }
 
@@ -312,6 +314,16 @@ mod tests {
         assert_eq!(check(3, &[1], &[]), None);
         assert_eq!(check(4, &[1, 3], &[]), None);
         assert_eq!(check(4, &[1], &[3]), None);
+    }
+
+    #[test]
+    fn a_dead_voter_is_demoted_without_the_timeout() {
+        let mut world = World::new(3, 4);
+        world.down = vec![1];
+
+        world.roster.dead.insert(NodeId(1));
+
+        assert_eq!(world.after(Span(0), None), change(Change::Learner, 1));
     }
 
     #[test]

@@ -122,6 +122,13 @@ pub fn is_move(set: &ReplicaSet) -> bool {
     set.is_reassigning() && set.has_former_in_sync()
 }
 
+/// Returns true if the rate of the controller's moves applies to a set. It also applies while the
+/// only former replica outside the ISR is on one of these `dead` nodes.
+fn has_move_rate(set: &ReplicaSet, dead: &BTreeSet<NodeId>) -> bool {
+    let needs_no_repair = |node: NodeId| set.is_in_sync(node) || dead.contains(&node);
+    set.is_reassigning() && set.former().into_iter().all(needs_no_repair)
+}
+
 /// The rates that limit the catch-up of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
@@ -153,6 +160,8 @@ pub struct Throttle {
     leader: Quota,
     /// The rates that are set for each follower.
     followers: BTreeMap<(NodeId, FollowerRate), Quota>,
+    /// `Roster::dead`.
+    dead: BTreeSet<NodeId>,
 }
 
 impl Throttle {
@@ -171,6 +180,7 @@ impl Throttle {
 
     /// Divides each node's rates evenly among the shards that have throttled catch-up to send.
     pub fn on_sets_changed(&mut self, metadata: &Metadata, index: &SetIndex, local_node: NodeId) {
+        self.dead.clone_from(&metadata.roster().dead);
         let mut local_shards = BTreeSet::<ShardId>::new();
         let mut senders = BTreeMap::<_, BTreeSet<_>>::new();
         let sets = (index.under_replicated.iter()).filter(|id| metadata.set_load(**id) > 0);
@@ -185,7 +195,7 @@ impl Throttle {
                     .extend((may_apply && leader.node == local_node).then_some(leader.shard));
                 let rates = [
                     (FollowerRate::Configured, may_apply),
-                    (FollowerRate::OfMoves, is_move(set)),
+                    (FollowerRate::OfMoves, has_move_rate(set, &self.dead)),
                 ];
                 for (rate, _) in rates.into_iter().filter(|(_, applies)| *applies) {
                     senders.entry((follower, rate)).or_default().insert(leader);
@@ -237,7 +247,8 @@ impl Throttle {
         let follower_rate = if is_set(FollowerRate::Configured) && applies(Side::Follower) {
             Some(FollowerRate::Configured)
         } else {
-            Some(FollowerRate::OfMoves).filter(|rate| is_set(*rate) && is_move(set))
+            Some(FollowerRate::OfMoves)
+                .filter(|rate| is_set(*rate) && has_move_rate(set, &self.dead))
         };
         Transfer {
             follower,

@@ -33,6 +33,7 @@ OURS_ONLY = {
     "topic": {"compression.validation.enable": OWN},
     "broker": {
         "allow.buffered": OWN,
+        "auto.balance.dead.node.ms": OWN,
         "auto.balance.delay.ms": OWN,
         "auto.balance.enable": OWN,
         "auto.balance.excluded.topics": OWN,

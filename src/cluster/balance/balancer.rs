@@ -1,10 +1,12 @@
 //! The controller's loop: decides when to plan, and when the moves of a plan may start.
 //!
-//! Cordoned nodes are emptied first, whatever the settings are. Balancing needs a healthy cluster,
-//! and either a new node or the delay since the last fault, manual placement or check.
+//! Cordoned nodes are emptied first, whatever the settings are. A node that `dead_nodes` names is
+//! emptied with them. Balancing needs a healthy cluster, and either a new node or the delay since
+//! the last fault, manual placement or check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::dead_nodes::DeadNodes;
 use super::loads::Host;
 use super::moves::{Moves, cancellations, is_advancing};
 use super::planner::{Plan, Planner};
@@ -22,6 +24,8 @@ use thalweg_base::{NodeId, Span, Ticks};
 
 /// The wait after a failed query of sizes, or after a plan that could empty nothing.
 const RETRY: Span = Span::seconds(2);
+/// How long a plan for a dead node is followed. Its moves can take hours, in which the disks fill.
+const REPLACEMENT_PLAN_AGE_MAX: Span = Span::seconds(300);
 /// The most moves that a report lists.
 const REPORTED_MOVES_MAX: usize = 1_000;
 
@@ -36,6 +40,8 @@ pub struct Settings {
     /// `None` if the key has its default, which is on.
     pub is_enabled: Option<bool>,
     pub delay: Span,
+    /// How long a node must be the only one down before it is emptied.
+    pub dead_node_delay: Span,
     /// The bytes a second that a node receives for moves.
     pub rate: u64,
     pub excluded: BTreeSet<String>,
@@ -61,6 +67,7 @@ struct Condition {
     capacity: usize,
     /// What prevents balancing, apart from moves in progress.
     fault: Option<Hold>,
+    dead: BTreeSet<NodeId>,
     is_moving: bool,
     /// Whether a leader is about to hand over to the preferred replica.
     is_electing: bool,
@@ -93,9 +100,12 @@ pub struct Balancer {
     /// The number of plans begun, and the highest number that a client waits for.
     begun: u64,
     requested: u64,
+    /// When the last plan began.
+    begun_at: Ticks,
     /// The newest plan with its number, without the moves that are being carried out.
     latest: Option<(u64, Plan)>,
     moves: Moves,
+    dead_nodes: DeadNodes,
 }
 
 impl Balancer {
@@ -103,6 +113,11 @@ impl Balancer {
     pub fn tick(&mut self, context: Context<'_>) -> Vec<Command> {
         self.observe(context);
         let Context { metadata, now, .. } = context;
+        self.dead_nodes.tick(context);
+        let withdrawals = self.dead_nodes.withdrawals(context);
+        if !withdrawals.is_empty() {
+            return withdrawals.into_iter().map(Command::Balance).collect();
+        }
         let hold = self.hold(context);
         let may_move = match hold {
             Some(Hold::Emptying(_)) => !self.awaits_restart(now),
@@ -113,13 +128,14 @@ impl Balancer {
         } else {
             self.moves.queue.clear();
         }
-        if may_move || hold.is_some_and(Hold::allows_planning) {
-            self.plan(context, may_move);
+        let (dead_node, mut commands) = (self.dead_nodes.due(context), Vec::new());
+        if may_move || dead_node.is_some() || hold.is_some_and(Hold::allows_planning) {
+            commands.extend(self.plan(context, may_move, dead_node));
         } else {
             self.stage = Stage::Idle;
         }
         let slice = self.moves.start_slice(metadata, now);
-        let mut commands = Vec::from_iter(self.throttle(context));
+        commands.extend(self.throttle(context));
         commands.extend(slice);
         // The rate is set while the moves in progress are the balancer's, under any controller.
         if metadata.roster().move_rate.is_some() {
@@ -162,6 +178,7 @@ impl Balancer {
         let hold = self.hold(context);
         let latest = self.latest.as_ref();
         let number = number.unwrap_or(u64::MAX).min(self.begun + 1);
+        let down_nodes = self.dead_nodes.report(context);
         let report = if !self.moves.is_empty() {
             let nodes = latest.map_or(&[][..], |(_, plan)| &plan.nodes);
             let moves = self.moves.started.iter().chain(&self.moves.queue);
@@ -170,6 +187,8 @@ impl Balancer {
             report_of(hold, &[], [].iter())
         } else if let Some((_, plan)) = latest.filter(|(it, _)| *it >= number) {
             report_of(hold, &plan.nodes, plan.moves.iter())
+        } else if number == 0 && !down_nodes.is_empty() {
+            report_of(hold, &[], [].iter())
         } else {
             // The plan with this number may have been given up.
             if number > self.begun || matches!(self.stage, Stage::Idle) {
@@ -177,7 +196,10 @@ impl Balancer {
             }
             return BalanceResponse::Planning(number);
         };
-        BalanceResponse::Plan(Box::new(report))
+        BalanceResponse::Plan(Box::new(Report {
+            down_nodes,
+            ..report
+        }))
     }
 
     /// Follows the metadata and the settings, and gives up a plan that they outdate.
@@ -187,7 +209,8 @@ impl Balancer {
         let roster = metadata.roster();
         if self.condition.is_none() {
             // An earlier controller was balancing, or has admitted a node.
-            let was_running = roster.move_rate.is_some() && roster.cordoned.is_empty();
+            let is_emptying = !roster.cordoned.is_empty() || !roster.dead.is_empty();
+            let was_running = roster.move_rate.is_some() && !is_emptying;
             self.is_running = was_running || !roster.reserved.is_empty() && is_prompt(metadata);
             (self.placements, self.quiet_since) = (context.placements, now);
             self.was_off = is_off;
@@ -221,15 +244,17 @@ impl Balancer {
         if let Some(before) = self.condition.take() {
             self.is_running |= condition.capacity > before.capacity && is_prompt(metadata);
             let is_emptying = |it: &Condition| matches!(it.fault, Some(Hold::Emptying(_)));
-            if condition.hosts != before.hosts || is_emptying(&condition) != is_emptying(&before) {
+            let has_other_nodes = condition.hosts != before.hosts || condition.dead != before.dead;
+            if has_other_nodes || is_emptying(&condition) != is_emptying(&before) {
                 self.give_up_plan();
             }
         }
         let hosts = condition.hosts.iter();
-        let missing = hosts.filter(|(node, it)| metadata.takes_replicas(*node) && !it.is_available);
+        let missing = hosts.filter(|(node, it)| metadata.keeps_replicas(*node) && !it.is_available);
         let since = |node: NodeId| (node, *self.missing_since.get(&node).unwrap_or(&now));
         self.missing_since = missing.map(|(node, _)| since(*node)).collect();
         self.condition = Some(condition);
+        self.dead_nodes.on_metadata(metadata);
     }
 
     fn give_up_plan(&mut self) {
@@ -269,20 +294,29 @@ impl Balancer {
         matches!(fault, Some(Hold::Emptying(_)))
     }
 
-    /// Begins or continues a plan, if one is due or a client waits for one.
-    fn plan(&mut self, context: Context<'_>, may_move: bool) {
+    /// Begins or continues a plan, if one is due or a client waits for one. Returns the command
+    /// that cordons `dead_node`, once a plan shows that it can be emptied.
+    fn plan(
+        &mut self,
+        context: Context<'_>,
+        may_move: bool,
+        dead_node: Option<NodeId>,
+    ) -> Option<Command> {
         let Context { metadata, now, .. } = context;
         self.stage = match std::mem::take(&mut self.stage) {
             Stage::Idle => {
-                let is_wanted = may_move || self.requested > self.begun;
-                if !is_wanted || !self.moves.is_empty() || now < self.retry_at {
-                    return;
+                let is_wanted = may_move || dead_node.is_some() || self.requested > self.begun;
+                let is_old = now.since(self.begun_at) >= REPLACEMENT_PLAN_AGE_MAX;
+                let may_begin = self.moves.is_empty() || is_old && dead_node.is_some();
+                if !is_wanted || !may_begin || now < self.retry_at {
+                    return None;
                 }
-                self.begun += 1;
+                (self.begun, self.begun_at) = (self.begun + 1, now);
                 let excluded = context.settings.excluded.clone();
-                let goal = match self.is_emptying() {
-                    true => Goal::Empty,
-                    false => Goal::Balance { excluded },
+                let goal = match dead_node {
+                    Some(node) => Goal::Replace(node),
+                    None if self.is_emptying() => Goal::Empty,
+                    None => Goal::Balance { excluded },
                 };
                 Stage::Collecting(goal, Collection::new(metadata, now))
             }
@@ -296,11 +330,24 @@ impl Balancer {
                     Stage::Planning(Box::new(Planner::new(metadata, collection.sizes, goal)))
                 }
             }
-            Stage::Planning(mut planner) => match planner.advance(metadata) {
-                Some(plan) => return self.on_plan(plan, may_move, now),
-                None => Stage::Planning(planner),
-            },
+            Stage::Planning(mut planner) => {
+                let Some(plan) = planner.advance(metadata) else {
+                    self.stage = Stage::Planning(planner);
+                    return None;
+                };
+                if let Some(node) = planner.goal.dead_node() {
+                    self.dead_nodes.on_plan(node, !plan.is_incomplete, context);
+                    if plan.is_incomplete || dead_node != Some(node) {
+                        return None;
+                    } else if metadata.keeps_replicas(node) {
+                        return Some(Command::Balance(BalanceCommand::CordonDead(node)));
+                    }
+                }
+                self.on_plan(plan, may_move, now);
+                Stage::Idle
+            }
         };
+        None
     }
 
     fn on_plan(&mut self, mut plan: Plan, may_move: bool, now: Ticks) {
@@ -339,13 +386,14 @@ impl Condition {
         let mut condition = Self {
             version: metadata.version(),
             hosts: hosts.collect(),
+            dead: metadata.roster().dead.clone(),
             ..Self::default()
         };
         let (mut emptying, mut is_behind, mut replicated) = (None, false, 0);
         for set in metadata.sets_with_partitions() {
             replicated += metadata.set_load(set.id);
             let mut nodes = set.nodes.iter().copied();
-            emptying = emptying.or(nodes.find(|node| !metadata.takes_replicas(*node)));
+            emptying = emptying.or(nodes.find(|node| !metadata.keeps_replicas(*node)));
             is_behind |= is_under_replicated(set);
             condition.is_moving |= set.is_reassigning();
             condition.is_electing |= set.leader != set.nodes.first().copied();
@@ -356,7 +404,7 @@ impl Condition {
         let hosts = condition.hosts.iter();
         let mut takers = hosts.filter(|(node, _)| metadata.takes_replicas(*node));
         condition.capacity = takers.clone().map(|(_, host)| host.shards).sum();
-        let missing = takers.find(|(_, host)| !host.is_available);
+        let missing = takers.find(|(node, it)| !it.is_available && metadata.keeps_replicas(*node));
         condition.fault = (metadata.has_older_node().then_some(Hold::OlderVersion))
             .or(emptying.map(Hold::Emptying))
             .or(missing.map(|(node, _)| Hold::Missing(*node)))
@@ -390,5 +438,6 @@ fn report_of<'a>(
         moves_left: moves.clone().count(),
         bytes_left: bytes.fold(0, u64::saturating_add),
         moves: moves.take(REPORTED_MOVES_MAX).cloned().collect(),
+        down_nodes: Vec::new(),
     }
 }

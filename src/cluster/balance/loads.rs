@@ -113,9 +113,14 @@ impl Loads {
     pub fn change(&mut self, bytes: u64, from: &[usize], to: &[usize]) {
         self.count(&Shift::default().with(bytes, from, to));
         for host in to.iter().filter(|host| !from.contains(host)) {
-            let free = &mut self.hosts[*host].free_bytes;
-            *free = free.map(|free| free.saturating_sub(bytes));
+            self.reserve(*host, bytes);
         }
+    }
+
+    /// Takes the size of a new replica from a host's free space.
+    pub(super) fn reserve(&mut self, host: usize, bytes: u64) {
+        let free = &mut self.hosts[host].free_bytes;
+        *free = free.map(|free| free.saturating_sub(bytes));
     }
 
     fn count(&mut self, shift: &Shift) {

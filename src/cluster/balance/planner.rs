@@ -26,6 +26,8 @@ pub(super) struct Plan {
     /// The moves, beginning with those that copy nothing. Those that would overload their new
     /// leader come last.
     pub moves: VecDeque<PlannedMove>,
+    /// Whether a replica stays on the dead node of `Goal::Replace`.
+    pub is_incomplete: bool,
 }
 
 #[derive(Debug)]
@@ -43,7 +45,7 @@ enum Stage {
 
 #[derive(Debug)]
 pub(super) struct Planner {
-    goal: Goal,
+    pub goal: Goal,
     sizes: Sizes,
     model: Model,
     search: Search,
@@ -58,8 +60,8 @@ pub(super) struct Planner {
 impl Planner {
     pub fn new(metadata: &Metadata, sizes: Sizes, goal: Goal) -> Self {
         Self {
+            model: Model::new(metadata, &sizes, &goal),
             goal,
-            model: Model::new(metadata, &sizes),
             sizes,
             search: Search::default(),
             stage: Stage::Survey("".into(), 0),
@@ -103,7 +105,7 @@ impl Planner {
         match self.goal {
             Goal::Balance { .. } if self.model.loads.has_racks() => self.begin(Sweep::Racks),
             Goal::Balance { .. } => self.next_measure(None),
-            Goal::Empty => self.begin(Sweep::Removal),
+            Goal::Empty | Goal::Replace(_) => self.begin(Sweep::Removal),
         }
     }
 
@@ -181,6 +183,8 @@ impl Planner {
             self.plan.moves.append(&mut self.last_moves);
             return false;
         };
+        let is_dead = |host: &usize| self.goal.dead_node() == Some(self.model.nodes[*host]);
+        self.plan.is_incomplete |= it.list.iter().any(is_dead);
         let Some(reason) = it.reason.filter(|_| it.list != it.before) else {
             self.search.work += PARTITION_WORK / 4;
             return true;

@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use thalweg_base::{NodeId, ShardId};
+use thalweg_runtime::DiskSpace;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalanceRequest {
     /// To the controller: returns the plan with this number, or a later one. `None` begins one.
+    /// 0 waits for none while a node is down, because `cluster status` needs `Report::down_nodes`.
     Plan(Option<u64>),
     /// To the controller: balances without waiting for the delay.
     Start,
@@ -54,6 +56,22 @@ pub struct SizePage {
     /// The free space of the shard's disk, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
+    /// The bytes until that disk reaches `log.retention.disk.percent`, if the key is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_to_mark: Option<u64>,
+}
+
+impl SizePage {
+    /// Adds the state of the shard's disk. `percent` is the value of `log.retention.disk.percent`.
+    pub fn with_disk(mut self, space: Option<DiskSpace>, percent: Option<i64>) -> Self {
+        let percent = percent.and_then(|it| u64::try_from(it).ok());
+        self.free_bytes = space.map(|it| it.usable.0);
+        self.bytes_to_mark = space.zip(percent).map(|(space, percent)| {
+            let above_mark = space.total.0.div_ceil(100) * 100u64.saturating_sub(percent);
+            space.usable.0.saturating_sub(above_mark)
+        });
+        self
+    }
 }
 
 /// The balancer's plan, and what it waits for.
@@ -66,6 +84,22 @@ pub struct Report {
     pub moves: Vec<PlannedMove>,
     pub moves_left: usize,
     pub bytes_left: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub down_nodes: Vec<DownNode>,
+}
+
+/// What happens to the replicas of a broker that is down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DownNode {
+    pub node: NodeId,
+    /// `waiting`, `blocked`, `moving`, `replaced` or `cordoned`. It is a text, so that a later
+    /// release can add one.
+    pub state: String,
+    /// While `waiting`: the time until the moves begin.
+    pub seconds_left: Option<u64>,
+    /// The same in sentences, with the reason or the remedy.
+    pub text: String,
 }
 
 impl Report {

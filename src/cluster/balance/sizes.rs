@@ -19,6 +19,8 @@ pub(super) struct Sizes {
     total: u64,
     /// The least free space that a shard of each node has reported.
     pub free_bytes: BTreeMap<NodeId, u64>,
+    /// The same for `SizePage::bytes_to_mark`.
+    pub bytes_to_mark: BTreeMap<NodeId, u64>,
 }
 
 impl Sizes {
@@ -84,9 +86,14 @@ impl Collection {
         self.progress_at = now;
         self.has_gap |= page.is_none();
         let page = page.unwrap_or_default();
-        if let Some(free) = page.free_bytes {
-            let least = self.sizes.free_bytes.entry(node).or_insert(free);
-            *least = free.min(*least);
+        for (by_node, bytes) in [
+            (&mut self.sizes.free_bytes, page.free_bytes),
+            (&mut self.sizes.bytes_to_mark, page.bytes_to_mark),
+        ] {
+            if let Some(bytes) = bytes {
+                let least = by_node.entry(node).or_insert(bytes);
+                *least = bytes.min(*least);
+            }
         }
         for (stream, bytes) in page.sizes {
             self.sizes.insert(StreamId(stream), bytes);

@@ -1,4 +1,4 @@
-//! The balancer's state in the metadata: cordoned nodes, and the rate of its moves.
+//! The balancer's state in the metadata: cordoned and dead nodes, and the rate of its moves.
 
 use std::sync::Arc;
 
@@ -23,6 +23,9 @@ pub enum BalanceCommand {
     /// Ends the balancer's delay. It changes no metadata, and is a command so that it has a
     /// deadline: see `QuorumLog::take_balance_start`. Needs `MetadataVersion::LastCopy`.
     Start,
+    /// Adds a node that is down to `Roster::dead`. Only the controller proposes this and the next.
+    CordonDead(NodeId),
+    UncordonDead(NodeId),
 }
 
 impl ReplicaSet {
@@ -44,6 +47,15 @@ impl Metadata {
             BalanceCommand::Uncordon(node) => drop(roster.cordoned.remove(&node)),
             BalanceCommand::Throttle(rate) => roster.move_rate = rate,
             BalanceCommand::Start => {}
+            BalanceCommand::CordonDead(node) => {
+                // The command may have been deferred during a transfer of leadership.
+                let is_down = self.nodes.contains_key(&node) && !self.is_live(node);
+                if !is_down || !self.may_list_as_dead(node) {
+                    return Err(Refusal::Outdated);
+                }
+                roster.dead.insert(node);
+            }
+            BalanceCommand::UncordonDead(node) => drop(roster.dead.remove(&node)),
         }
         if roster == *self.roster() {
             return Err(Refusal::Unchanged);

@@ -31,6 +31,18 @@ pub(super) enum Goal {
     Balance { excluded: BTreeSet<String> },
     /// No replica on a node that takes none.
     Empty,
+    /// Like `Empty`, and no replica on this dead node. No disk is filled past its mark. An
+    /// operator's cordon ignores the marks, at which retention by disk size keeps all disks.
+    Replace(NodeId),
+}
+
+impl Goal {
+    pub fn dead_node(&self) -> Option<NodeId> {
+        match self {
+            Self::Replace(node) => Some(*node),
+            Self::Balance { .. } | Self::Empty => None,
+        }
+    }
 }
 
 /// A partition that may move.
@@ -95,26 +107,36 @@ impl Metadata {
 
     /// Returns the replicas that must be replaced so that nodes become empty. They include the
     /// replicas that are down, new or not, for which such a move waits.
-    fn leaving_replicas(&self, location: PartitionLocation) -> Vec<NodeId> {
+    fn leaving_replicas(&self, location: PartitionLocation, goal: &Goal) -> Vec<NodeId> {
+        let is_emptied =
+            |node: NodeId| !self.takes_replicas(node) || goal.dead_node() == Some(node);
         let mut leaving = self.target_of(location).to_vec();
-        leaving.retain(|node| !self.takes_replicas(*node));
+        leaving.retain(|node| is_emptied(*node));
         let set = location.set.and_then(|set| self.set(set));
         let empties = |set: &&Arc<ReplicaSet>| {
-            set.is_reassigning() && set.nodes.iter().any(|it| !self.takes_replicas(*it))
+            set.is_reassigning() && set.nodes.iter().any(|it| is_emptied(*it))
         };
         let target = set.filter(empties).into_iter().flat_map(|set| set.target());
-        leaving.extend(target.filter(|it| self.takes_replicas(**it) && !self.is_working(**it)));
+        leaving.extend(target.filter(|it| !is_emptied(**it) && !self.is_working(**it)));
         leaving
     }
 }
 
 impl Model {
-    pub fn new(metadata: &Metadata, sizes: &Sizes) -> Self {
+    pub fn new(metadata: &Metadata, sizes: &Sizes, goal: &Goal) -> Self {
         let hosts = metadata.nodes().map(|(node, shards)| {
             let mut host = metadata.host(node, shards.len());
             // The metadata has the free space only when it is low, and a partition can be larger.
             let reported = sizes.free_bytes.get(&node).map(|free| free / 2);
-            host.free_bytes = host.free_bytes.into_iter().chain(reported).min();
+            let to_mark = goal
+                .dead_node()
+                .and(sizes.bytes_to_mark.get(&node).copied());
+            host.free_bytes = [host.free_bytes, reported, to_mark]
+                .into_iter()
+                .flatten()
+                .min();
+            // The smallest partitions count as empty, and would fit on any disk.
+            host.is_available &= to_mark != Some(0);
             host
         });
         Self {
@@ -137,14 +159,24 @@ impl Model {
         let list = self.hosts_of(metadata.target_of(location));
         let (list, bytes) = (self.intern(&list), sizes.of(location.stream));
         self.loads.add(&list, bytes);
+        // The free space does not yet reflect the moves in progress.
+        if let Some(set) = goal
+            .dead_node()
+            .and(location.set)
+            .and_then(|it| metadata.set(it))
+        {
+            for host in self.hosts_of(&set.adding()) {
+                self.loads.reserve(host, bytes);
+            }
+        }
         let (leaving, may_move) = match goal {
             // The controller is about to replicate an internal topic that has no set.
             Goal::Balance { excluded } => {
                 let is_fixed = location.set.is_none() && topic.is_internal();
                 (Vec::new(), !is_fixed && !excluded.contains(&*topic.name))
             }
-            Goal::Empty => {
-                let leaving = self.hosts_of(&metadata.leaving_replicas(location));
+            Goal::Empty | Goal::Replace(_) => {
+                let leaving = self.hosts_of(&metadata.leaving_replicas(location, goal));
                 let may_move = !leaving.is_empty();
                 (leaving, may_move)
             }

@@ -1,4 +1,5 @@
 //! Tests of the planner and the balancer.
 
 mod balancer;
+mod dead_nodes;
 mod planner;

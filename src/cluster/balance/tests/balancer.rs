@@ -9,29 +9,32 @@ use crate::{Command, MetadataVersion, Refusal, Replicas, snapshot};
 use thalweg_base::{NodeId, Span, Ticks};
 
 const DELAY: u64 = 300;
-const RATE: u64 = 64 * MIB;
+pub const DEAD_DELAY: u64 = 1_800;
+pub const RATE: u64 = 64 * MIB;
 
 /// A balancer with its metadata, and with leaders that report the same size for each partition.
-struct Controller {
-    world: World,
-    balancer: Balancer,
-    settings: Settings,
+pub struct Controller {
+    pub world: World,
+    pub balancer: Balancer,
+    pub settings: Settings,
     placements: u64,
-    now: Ticks,
+    pub now: Ticks,
     bytes: u64,
-    free_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
+    pub bytes_to_mark: Option<u64>,
     /// Whether new replicas catch up.
-    copies: bool,
+    pub copies: bool,
 }
 
 impl Controller {
-    fn of(world: World) -> Self {
+    pub fn of(world: World) -> Self {
         let mut controller = Self {
             world,
             balancer: Balancer::default(),
             settings: Settings {
                 is_enabled: None,
                 delay: Span::seconds(DELAY),
+                dead_node_delay: Span::seconds(DEAD_DELAY),
                 rate: RATE,
                 excluded: BTreeSet::new(),
             },
@@ -39,6 +42,7 @@ impl Controller {
             now: Ticks(0),
             bytes: 10 * MIB,
             free_bytes: None,
+            bytes_to_mark: None,
             copies: true,
         };
         controller.run(1);
@@ -59,7 +63,7 @@ impl Controller {
         Self::of(world)
     }
 
-    fn call<T>(&mut self, call: impl FnOnce(&mut Balancer, Context<'_>) -> T) -> T {
+    pub fn call<T>(&mut self, call: impl FnOnce(&mut Balancer, Context<'_>) -> T) -> T {
         let context = Context {
             metadata: &self.world.metadata,
             settings: &self.settings,
@@ -70,7 +74,7 @@ impl Controller {
     }
 
     /// Returns the number of commands that moved partitions.
-    fn run(&mut self, seconds: u64) -> usize {
+    pub fn run(&mut self, seconds: u64) -> usize {
         let mut moves = 0;
         for _ in 0..seconds * 5 {
             self.now = self.now + Span::millis(200);
@@ -81,12 +85,14 @@ impl Controller {
             let mut lists = None;
             while let Some((id, node, _)) = self.balancer.next_query(|| 7) {
                 let lists = lists.get_or_insert_with(|| Vec::from_iter(self.world.lists()));
-                let led = lists.iter().filter(|it| it.1[0] == node);
+                let is_live = |node: &&NodeId| self.world.metadata.is_live(**node);
+                let led = (lists.iter()).filter(|it| it.1.iter().find(is_live) == Some(&node));
                 let sizes = led.map(|(stream, _)| (*stream, self.bytes)).collect();
                 let page = SizePage {
                     sizes,
                     next: None,
                     free_bytes: self.free_bytes,
+                    bytes_to_mark: self.bytes_to_mark,
                 };
                 self.balancer.on_sizes(id, Some(page), self.now);
             }
@@ -123,7 +129,7 @@ impl Controller {
         panic!("no plan is made");
     }
 
-    fn moving(&self) -> usize {
+    pub fn moving(&self) -> usize {
         let known = &self.world.metadata;
         let sets = known.sets().filter(|set| set.is_reassigning());
         sets.map(|set| known.set_load(set.id) as usize).sum()
@@ -140,7 +146,7 @@ impl Controller {
         counts.into_values().max().unwrap_or(0)
     }
 
-    fn replicas(&self) -> Vec<usize> {
+    pub fn replicas(&self) -> Vec<usize> {
         let mut counts = BTreeMap::from_iter(self.world.metadata.nodes().map(|it| (it.0, 0)));
         for node in self.world.lists().into_values().flatten() {
             counts.entry(node).and_modify(|count| *count += 1);
@@ -148,11 +154,11 @@ impl Controller {
         counts.into_values().collect()
     }
 
-    fn rate(&self) -> Option<u64> {
+    pub fn rate(&self) -> Option<u64> {
         self.world.metadata.roster().move_rate
     }
 
-    fn cordon(&mut self, node: u16) {
+    pub fn cordon(&mut self, node: u16) {
         (self.world).apply(&Command::Balance(BalanceCommand::Cordon(NodeId(node))));
     }
 }

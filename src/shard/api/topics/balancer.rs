@@ -128,12 +128,11 @@ impl Shard {
         let page = SizePage {
             sizes: sizes.collect(),
             next,
-            free_bytes: self
-                .replicas
-                .journal
-                .disk_space()
-                .map(|space| space.usable.0),
+            ..SizePage::default()
         };
+        let broker = self.metadata.broker_config(&self.config);
+        let percent = broker.number("log.retention.disk.percent");
+        let page = page.with_disk(self.replicas.journal.disk_space(), percent);
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
 
@@ -184,6 +183,14 @@ pub(super) fn log(command: &Command) {
         Command::Balance(BalanceCommand::Uncordon(node)) => {
             thalweg_base::info!("node {} takes replicas again", node.0)
         }
+        Command::Balance(BalanceCommand::CordonDead(node)) => thalweg_base::warn!(
+            "node {} has been down for auto.balance.dead.node.ms: its replicas move to others",
+            node.0
+        ),
+        Command::Balance(BalanceCommand::UncordonDead(node)) => thalweg_base::info!(
+            "node {} is no longer replaced: it is back, or 'thalweg cluster status' says why",
+            node.0
+        ),
         Command::Balance(BalanceCommand::Throttle(Some(rate))) => thalweg_base::info!(
             bytes_per_second = rate,
             "the controller is moving replicas: 'thalweg cluster balance' shows its plan"

@@ -1,0 +1,279 @@
+//! Decides when a node that is down counts as dead, so that the balancer empties it.
+//!
+//! The controller cordons such a node in `Roster::dead`, apart from the operator's cordons, and
+//! only while all conditions hold. It first makes a plan, to see that all replicas fit elsewhere.
+//!
+//! The delay counts the time in which this controller has seen the node as the only one down. So
+//! it reads no wall clock, and the last node to return after a larger outage gets the whole delay.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::balancer::Context;
+use super::protocol::{DownNode, Hold};
+use super::state::BalanceCommand;
+use crate::metadata::Metadata;
+use crate::metadata_version::MetadataVersion;
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
+
+/// The most time that one tick counts. A controller that was paused has seen nothing meanwhile.
+const TICK_MAX: Span = Span::seconds(1);
+/// The bounds of the wait after a plan for which the disks were too full.
+const RETRY_MIN: Span = Span::seconds(2);
+const RETRY_MAX: Span = Span::seconds(30);
+
+/// Why the replicas of a node that is down stay where they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// `Hold::Off`, `Hold::Upgraded` or `Hold::OlderVersion`.
+    Held(Hold),
+    SeveralDown,
+    NoLeader,
+    NoSuccessor,
+    NoSpace,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The operator has cordoned the node, so it is emptied in any case.
+    Cordoned,
+    Blocked(Obstacle),
+    /// This much of the delay is left. At zero, a plan is made.
+    Waiting(Span),
+    Moving,
+    Replaced,
+}
+
+/// A node that is not live.
+#[derive(Debug)]
+struct Down {
+    replicas: u64,
+    /// The part of the delay that has passed.
+    waited: Span,
+    /// The first obstacle that follows from the metadata.
+    obstacle: Option<Obstacle>,
+    /// Set if the last plan has left replicas on the node: the time of the next plan.
+    retry_at: Option<Ticks>,
+}
+
+/// What one controller knows about the nodes that are down.
+#[derive(Debug, Default)]
+pub(super) struct DeadNodes {
+    down: BTreeMap<NodeId, Down>,
+    last_tick: Option<Ticks>,
+}
+
+impl DeadNodes {
+    pub fn on_metadata(&mut self, metadata: &Metadata) {
+        let down = metadata.down_nodes();
+        // A node that has been emptied may stay in the cluster for good, and is no further outage.
+        let counts = |(node, replicas): &(&NodeId, &u64)| {
+            let roster = metadata.roster();
+            **replicas > 0 || !roster.dead.contains(node) && !roster.cordoned.contains(node)
+        };
+        let are_several =
+            down.iter().filter(counts).count() > 1 && !is_planted("a lost rack is replaced");
+        let mut before = std::mem::take(&mut self.down);
+        for (node, replicas) in down {
+            let before = before.remove(&node);
+            let obstacle = are_several.then_some(Obstacle::SeveralDown);
+            let down = Down {
+                replicas,
+                waited: before.as_ref().map_or(Span(0), |it| it.waited),
+                obstacle: obstacle.or_else(|| obstacle_of(metadata, node)),
+                retry_at: before.and_then(|it| it.retry_at),
+            };
+            self.down.insert(node, down);
+        }
+    }
+
+    /// Counts the time since the last call towards the delay.
+    pub fn tick(&mut self, context: Context<'_>) {
+        let last = self.last_tick.replace(context.now).unwrap_or(context.now);
+        let elapsed = context.now.since(last).min(TICK_MAX);
+        for (node, down) in &mut self.down {
+            if context.metadata.roster().dead.contains(node) {
+                // An earlier controller may have waited.
+                down.waited = down.waited.max(context.settings.dead_node_delay);
+            } else if down.obstacle != Some(Obstacle::SeveralDown) {
+                down.waited = Span(down.waited.0.saturating_add(elapsed.0));
+            }
+        }
+    }
+
+    /// Returns the commands that end the controller's cordons whose conditions no longer hold.
+    pub fn withdrawals(&self, context: Context<'_>) -> Vec<BalanceCommand> {
+        let stays = |node: NodeId| match self.state(node, context) {
+            Some(state) => matches!(state, State::Moving | State::Replaced),
+            None => is_planted("a node that returns stays dead"),
+        };
+        let dead = context.metadata.roster().dead.iter().copied();
+        let ended = dead.filter(|node| !stays(*node));
+        ended.map(BalanceCommand::UncordonDead).collect()
+    }
+
+    /// Returns the node whose replicas the next plan must move.
+    pub fn due(&self, context: Context<'_>) -> Option<NodeId> {
+        let is_due = |(node, down): &(&NodeId, &Down)| match self.state(**node, context) {
+            Some(State::Moving | State::Waiting(Span(0))) => true,
+            Some(State::Blocked(Obstacle::NoSpace)) => down.retry_at <= Some(context.now),
+            _ => false,
+        };
+        self.down.iter().find(is_due).map(|(node, _)| *node)
+    }
+
+    /// Records whether a plan has found other nodes for all replicas of `node`.
+    pub fn on_plan(&mut self, node: NodeId, is_complete: bool, context: Context<'_>) {
+        let wait = context.settings.dead_node_delay.clamp(RETRY_MIN, RETRY_MAX);
+        if let Some(down) = self.down.get_mut(&node) {
+            down.retry_at = (!is_complete).then_some(context.now + wait);
+        }
+    }
+
+    /// Describes what happens to the replicas of each broker that is down.
+    pub fn report(&self, context: Context<'_>) -> Vec<DownNode> {
+        let describe = |(node, down): (&NodeId, &Down)| {
+            Some(self.state(*node, context)?.describe(*node, down.replicas))
+        };
+        self.down.iter().filter_map(describe).collect()
+    }
+
+    /// Returns `None` for a node that still runs, and for a separate controller.
+    fn state(&self, node: NodeId, context: Context<'_>) -> Option<State> {
+        let (metadata, settings) = (context.metadata, context.settings);
+        let is_stopped = metadata.is_broker(node) && !metadata.is_leaving(node);
+        let down = self.down.get(&node).filter(|_| is_stopped)?;
+        let is_dead = metadata.roster().dead.contains(&node);
+        let hold = match settings.is_enabled {
+            Some(false) => Some(Hold::Off),
+            None if metadata.members.may_downgrade => Some(Hold::Upgraded),
+            _ => None,
+        };
+        let left = settings.dead_node_delay.0.saturating_sub(down.waited.0);
+        // The operator may have raised the delay since the last plan.
+        let no_space = (left == 0 && down.retry_at.is_some()).then_some(Obstacle::NoSpace);
+        let obstacle = hold.map(Obstacle::Held).or(down.obstacle).or(no_space);
+        Some(match obstacle {
+            _ if is_dead && down.replicas == 0 => State::Replaced,
+            _ if metadata.roster().cordoned.contains(&node) => State::Cordoned,
+            Some(obstacle) => State::Blocked(obstacle),
+            None if is_dead => State::Moving,
+            None => State::Waiting(Span(left)),
+        })
+    }
+}
+
+impl Metadata {
+    /// Returns true if the balancer leaves replicas on this node.
+    pub(super) fn keeps_replicas(&self, node: NodeId) -> bool {
+        self.takes_replicas(node) && !self.roster().dead.contains(&node)
+    }
+
+    /// Returns true if a node may be listed in `Roster::dead`. Its own version does not count,
+    /// because a node that has died during an upgrade must be replaced too. If it returns, it
+    /// ignores that list.
+    pub(super) fn may_list_as_dead(&self, node: NodeId) -> bool {
+        let mut others = self.members.facts.iter().filter(|it| *it.0 != node);
+        let dead = &self.roster().dead;
+        !self.has_older_node()
+            && others
+                .all(|(other, it)| it.supports(MetadataVersion::Tiering) || dead.contains(other))
+    }
+
+    /// Returns the nodes that are not live, each with the number of its replicas.
+    fn down_nodes(&self) -> BTreeMap<NodeId, u64> {
+        let down = self.nodes.keys().filter(|node| !self.is_live(**node));
+        let mut down = BTreeMap::from_iter(down.map(|it| (*it, self.unreplicated_count(*it))));
+        if down.is_empty() {
+            return down;
+        }
+        for set in self.sets_with_partitions() {
+            for node in &set.nodes {
+                let count = down.entry(*node);
+                count.and_modify(|count| *count += u64::from(self.set_load(set.id)));
+            }
+        }
+        down
+    }
+
+    /// Counts a node's partitions that have no replica set. Only the founder has any.
+    fn unreplicated_count(&self, node: NodeId) -> u64 {
+        if self.founder != Some(node) {
+            return 0;
+        }
+        let replicated = self.sets_with_partitions().map(|set| self.set_load(set.id));
+        self.partition_count()
+            .saturating_sub(replicated.sum())
+            .into()
+    }
+}
+
+/// Returns what prevents the replacement of the only node that is down.
+fn obstacle_of(metadata: &Metadata, node: NodeId) -> Option<Obstacle> {
+    let sets = || (metadata.sets_with_partitions()).filter(|set| set.nodes.contains(&node));
+    let hosts = metadata.nodes();
+    let hosts = hosts.filter(|(other, shards)| metadata.host(*other, shards.len()).is_available);
+    let hosts = Vec::from_iter(hosts.map(|(other, _)| other));
+    let lacks_successor =
+        |target: &[NodeId]| target.contains(&node) && hosts.iter().all(|it| target.contains(it));
+    if !metadata.may_list_as_dead(node) {
+        Some(Obstacle::Held(Hold::OlderVersion))
+    } else if metadata.unreplicated_count(node) > 0 || sets().any(|set| set.leader.is_none()) {
+        Some(Obstacle::NoLeader)
+    } else {
+        (sets().any(|set| lacks_successor(set.target()))).then_some(Obstacle::NoSuccessor)
+    }
+}
+
+impl State {
+    fn describe(self, node: NodeId, replicas: u64) -> DownNode {
+        let id = node.0;
+        let removal = format!("If it will not return, run 'thalweg cluster remove-node {id}'.");
+        let mut seconds_left = None;
+        let (state, text) = match self {
+            Self::Cordoned => (
+                "cordoned",
+                format!("Node {id} is cordoned, so it is emptied without a delay. {removal}"),
+            ),
+            Self::Blocked(why) => ("blocked", format!("Node {id} is not replaced, {why}.")),
+            Self::Waiting(left) => {
+                let time = match *seconds_left.insert(left.0.div_ceil(Span::seconds(1).0)) {
+                    seconds @ ..120 => format!("{seconds} s"),
+                    seconds => format!("{} min", seconds.div_ceil(60)),
+                };
+                let text = format!(
+                    "Unless node {id} returns, its replicas move to other nodes in {time}, if \
+                     those have the disk space."
+                );
+                ("waiting", text)
+            }
+            Self::Moving => (
+                "moving",
+                format!("Node {id} is being replaced. Replicas left on it: {replicas}."),
+            ),
+            Self::Replaced => (
+                "replaced",
+                format!("Node {id} is replaced, and has no replicas. {removal}"),
+            ),
+        };
+        DownNode {
+            node,
+            state: state.to_owned(),
+            seconds_left,
+            text,
+        }
+    }
+}
+
+/// Completes the sentence "the node is not replaced,".
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Held(hold) => return write!(f, "because balancing waits for {hold}"),
+            Self::SeveralDown => "because another node is down too",
+            Self::NoLeader => "because it may have the last copy of a partition that has no leader",
+            Self::NoSuccessor => "because no other node can take some of its replicas",
+            Self::NoSpace => "because the other nodes lack the disk space for its replicas",
+        })
+    }
+}
