@@ -175,6 +175,9 @@ fn to_text(report: &Report) -> String {
         }
         let _ = writeln!(text, "{table}\n");
     }
+    for it in &report.down_nodes {
+        let _ = writeln!(text, "{}", it.text);
+    }
     text + &summary(report)
 }
 

@@ -100,9 +100,13 @@ impl Status {
                      cannot connect.";
         let disk = "See the node's log: its disk is full, has failed or hangs.";
         let shards = self.shards_remedy(node);
+        let start = match &node.replacement {
+            Some(replacement) => format!("{start} {}", replacement.text),
+            None => start.to_owned(),
+        };
         let faults = [
             (node.is_empty, "has an empty disk", None),
-            (!node.is_up, "is missing", Some(start)),
+            (!node.is_up, "is missing", Some(start.as_str())),
             (node.is_unreachable, "does not answer clients", None),
             (
                 node.is_storage_offline,

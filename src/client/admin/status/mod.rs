@@ -9,6 +9,7 @@ mod moves;
 mod progress;
 mod racks;
 mod remedies;
+mod replacement;
 mod report;
 mod unhealthy;
 
@@ -145,6 +146,8 @@ struct Node {
     copies: Option<usize>,
     /// What holds back cleanup on the node, if it has answered.
     holds: Option<holds::Holds>,
+    /// What happens to the replicas of a node that is down, if the controller has answered.
+    replacement: Option<replacement::Replacement>,
     leads: usize,
     replicas: usize,
     in_sync: usize,
@@ -174,6 +177,7 @@ impl Node {
             "needed_by": self.needed_by,
             "set_aside_copies": self.copies,
             "cleanup_holds": self.holds,
+            "replacement": self.replacement,
         })
     }
 
@@ -270,6 +274,7 @@ impl Status {
         if let Some(quorum) = quorum(client) {
             status.apply_quorum(&quorum);
         }
+        status.query_replacements(client);
         status.find_full_disks(client.connector());
         Ok(status)
     }
@@ -531,6 +536,7 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}{}", self.named, self.moves)?;
         }
+        self.write_replacements(f)?;
         self.write_copies(f)?;
         self.write_holds(f)?;
         self.write_remedies(f)?;

@@ -12,7 +12,7 @@ use crate::admin::assignments::Assignment;
 use crate::admin::partition_stats::{Figures, sizes_by_broker};
 
 /// `BalanceRequest::Plan(Some(0))`, which any existing plan satisfies.
-const CURRENT_PLAN: &[u8] = br#"{"Plan":0}"#;
+pub(super) const CURRENT_PLAN: &[u8] = br#"{"Plan":0}"#;
 
 #[derive(Debug, Default)]
 pub struct Progress {

@@ -1,0 +1,87 @@
+//! What happens to the replicas of the nodes that are down. Only the controller knows that.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Status;
+use super::progress::CURRENT_PLAN;
+use crate::{Client, NodeNumbers};
+use thalweg_base::NodeId;
+
+/// The balancer's `DownNode`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Replacement {
+    #[serde(skip_serializing)]
+    node: u16,
+    state: String,
+    seconds_left: Option<u64>,
+    pub text: String,
+}
+
+impl Status {
+    /// Queries the controller, if a node is down.
+    pub(super) fn query_replacements(&mut self, client: &mut Client) {
+        let has_balancer = self.numbers == NodeNumbers::OfThalweg && self.metadata_leader.is_some();
+        if has_balancer
+            && self.nodes.values().any(|node| !node.is_up)
+            && let Ok(Some(body)) = client.call_balancer(Bytes::from_static(CURRENT_PLAN), true)
+        {
+            self.apply_replacements(&body);
+        }
+    }
+
+    /// Takes a `BalanceResponse`. That of an earlier release names no nodes.
+    fn apply_replacements(&mut self, body: &[u8]) {
+        let response: Value = serde_json::from_slice(body).unwrap_or_default();
+        let all = Vec::<Replacement>::deserialize(&response["Plan"]["down_nodes"]);
+        for it in all.unwrap_or_default() {
+            let node = self.nodes.get_mut(&NodeId(it.node).broker_id());
+            if let Some(node) = node.filter(|node| !node.is_up) {
+                node.replacement = Some(it);
+            }
+        }
+    }
+
+    pub(super) fn write_replacements(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut all = self.nodes.values().filter_map(|it| it.replacement.as_ref());
+        all.try_for_each(|it| writeln!(f, "{}", it.text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::Node;
+    use super::*;
+
+    #[test]
+    fn the_controllers_text_is_in_the_status_and_in_the_remedy_of_a_missing_node() {
+        let mut status = Status {
+            nodes: [(3000, Node::default())].into(),
+            ..Status::default()
+        };
+        let down = json!({"node": 3, "state": "waiting", "seconds_left": 9, "text": "In 9 s."});
+
+        for other in [r#""Unavailable""#, r#"{"Plan": {"hold": null}}"#, "{"] {
+            status.apply_replacements(other.as_bytes());
+            assert!(status.to_json()["nodes"][0]["replacement"].is_null());
+        }
+        status.apply_replacements(
+            json!({"Plan": {"down_nodes": [down]}})
+                .to_string()
+                .as_bytes(),
+        );
+
+        assert!(status.to_string().contains("\nIn 9 s.\n"), "{status}");
+        assert_eq!(
+            status.to_json()["nodes"][0]["replacement"]["seconds_left"],
+            9
+        );
+        let remedy = status.findings().remove(0).remedy;
+        assert!(remedy.is_some_and(|it| it.ends_with("connect. In 9 s.")));
+    }
+}
