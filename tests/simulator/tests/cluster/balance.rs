@@ -12,12 +12,22 @@ use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, ENABLE_KEY, Hold
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::ListPartitionReassignmentsRequest;
 
-const DATA: &str = "data";
-const PARTITIONS: u32 = 12;
-const PARTITION_BYTES: u64 = 40_000;
+pub const DATA: &str = "data";
+pub const PARTITIONS: u32 = 12;
+pub const PARTITION_BYTES: u64 = 40_000;
 
 /// Returns a cluster of `nodes` nodes and a spare machine, with two topics of two replicas.
 fn filled(seed: u64, nodes: usize, configs: &[(&'static str, &str)]) -> Cluster {
+    filled_with(seed, nodes, 2, configs)
+}
+
+/// Like `filled`, with this replication factor.
+pub fn filled_with(
+    seed: u64,
+    nodes: usize,
+    factor: i16,
+    configs: &[(&'static str, &str)],
+) -> Cluster {
     let mut cluster = Cluster::elastic(seed, &vec![2; nodes + 1], nodes);
     let configs = configs.iter().chain(&[(ENABLE_KEY, "true")]);
     (cluster.broker_configs).extend(configs.map(|(key, value)| (*key, value.to_string())));
@@ -25,7 +35,7 @@ fn filled(seed: u64, nodes: usize, configs: &[(&'static str, &str)]) -> Cluster 
     cluster.until_healthy();
     for (name, partitions) in [(DATA, PARTITIONS as i32), (TOPIC, 2)] {
         let mut request = create_topic_request(name, partitions, &[]);
-        request.topics[0].replication_factor = 2;
+        request.topics[0].replication_factor = factor;
         cluster.create(&request).expect("it is new");
     }
     cluster.until_healthy();

@@ -15,6 +15,7 @@ mod command_deadlines;
 mod compaction;
 mod controller;
 mod damaged_moves;
+mod dead_nodes;
 mod declared_topics;
 mod deleted_topics;
 mod deposed_leader;

@@ -108,6 +108,13 @@ impl Operator {
         }
     }
 
+    /// Returns true once no node is cordoned.
+    pub fn uncordon(&mut self, sim: &Sim) -> bool {
+        let cordoned = sim.metadata.roster().cordoned.first();
+        self.request = (self.request).or(cordoned.map(|node| BalanceRequest::Uncordon(*node)));
+        self.request.is_none()
+    }
+
     /// Uncordons all nodes. Returns true once the controller has found nothing left to move.
     pub fn settle(&mut self, sim: &Sim) -> bool {
         if self.request.is_some() {

@@ -1,7 +1,7 @@
 //! The faults and events that any long range of seeds must reach.
 
 use super::{balance, copies, members, mixed_shards, moves, operator, racks, restored_metadata};
-use super::{healing, mirrored, secured, separate, shard_moves, upgrade};
+use super::{dead_nodes, healing, mirrored, secured, separate, shard_moves, upgrade};
 use thalweg_base::scale::Limit;
 use thalweg_runtime::sim::Tally;
 
@@ -109,6 +109,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         FOCUSED_EVENTS,
         &OVERFLOWS.map(|(_, event)| event),
         balance::EVENTS,
+        dead_nodes::EVENTS,
         healing::EVENTS,
         members::EVENTS,
         mirrored::EVENTS,

@@ -50,6 +50,8 @@ pub enum Feature {
     Members,
     /// The controller balances, and nodes are cordoned: see `balance`.
     Balancing,
+    /// The controller replaces a node that is down, after a short delay: see `dead_nodes`.
+    DeadNodes,
     /// Nodes restart with more shards: see `shard_moves`.
     AddedShards,
     /// Configs and aborted transactions have little memory: see `little_memory`.
@@ -122,6 +124,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::Moves, 80),
     (Feature::Members, 75),
     (Feature::Balancing, 60),
+    (Feature::DeadNodes, 60),
     (Feature::AddedShards, 66),
     (Feature::LittleMemory, 15),
     (Feature::Commands, 25),
@@ -179,6 +182,7 @@ impl Feature {
             Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
                 nodes > 1
             }
+            Self::DeadNodes => nodes >= 4 && outline.has(Self::Balancing),
             Self::MirrorAppends => nodes > 1 || keeps_data,
             Self::AddedShards | Self::LittleMemory => is_unfocused,
             Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {

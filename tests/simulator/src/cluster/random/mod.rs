@@ -16,6 +16,7 @@ pub mod consumer;
 pub mod copies;
 pub mod coverage;
 mod damaged_compaction;
+pub mod dead_nodes;
 mod deleted_offsets;
 pub mod faults;
 pub mod features;

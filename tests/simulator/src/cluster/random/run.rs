@@ -138,6 +138,7 @@ impl Run {
     fn new(scenario: Scenario) -> Self {
         let transactors = scenario.focus.map_or(2, Focus::transactors);
         let mut sim = Sim::new(scenario);
+        sim.configure_dead_nodes();
         let members = sim.scenario.stream_of(Feature::Members);
         let members = members.map(|random| Members::new(random, &sim.cluster));
         let nodes = sim.cluster.machines();
@@ -205,6 +206,7 @@ impl Run {
         }
         self.heal()?;
         self.finish_upgrade()?;
+        self.outlive_dead_node()?;
         self.check_copies_end()?;
         if self.sim.backup.is_some() {
             super::restored_metadata::start_with_backup(&mut self.sim);

@@ -182,7 +182,16 @@ impl Scenario {
             2
         };
         let factor = pick(random, &[1, 2, 3, 3, 3, 4, 5]);
-        factor.clamp(min, (self.nodes() - self.controllers) as i16)
+        let brokers = (self.nodes() - self.controllers) as i16;
+        // A single partition with one replica, or with all, prevents the replacement of a node.
+        if self
+            .stream_of(Feature::DeadNodes)
+            .is_some_and(|mut it| !it.fork(2).one_in(5))
+        {
+            let min = min.max(2);
+            return factor.clamp(min, min.max(brokers - 1));
+        }
+        factor.clamp(min, brokers)
     }
 
     /// Creates the scenario's cluster, without booting any node.

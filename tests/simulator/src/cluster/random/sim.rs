@@ -175,6 +175,7 @@ impl Sim {
                 let earlier = std::mem::replace(&mut self.metadata, metadata.clone());
                 self.check_moves_from_relaxed_sets(&earlier);
                 self.check_shard_switches(&earlier);
+                self.check_dead_nodes(&earlier);
                 if is_logged() {
                     self.log_changed_sets(&earlier);
                 }

@@ -12,8 +12,8 @@ use super::outline::{DiskLoss, Outline};
 use super::run::{Outcome, run_until};
 use super::scenario::Scenario;
 use super::{
-    balance, consumer, copies, flushed, healing, lag, members, mirrored, mixed_shards, moves,
-    racks, restored_metadata, secured, separate, shard_moves, tombstones,
+    balance, consumer, copies, dead_nodes, flushed, healing, lag, members, mirrored, mixed_shards,
+    moves, racks, restored_metadata, secured, separate, shard_moves, tombstones,
 };
 use thalweg_base::plant::plant;
 use thalweg_base::scale::Limit;
@@ -155,6 +155,31 @@ fn random_runs_notice_the_deletion_of_a_last_copy() {
 fn a_few_runs_balance_and_empty_nodes() {
     let outline = four_nodes(&[Feature::Balancing]).with_faults(&[Fault::Kill]);
     check_reached(&outline, balance::EVENTS);
+}
+
+fn with_dead_nodes() -> Outline {
+    Outline::of(&[1; 5]).with(&[Feature::Balancing, Feature::DeadNodes])
+}
+
+#[test]
+fn a_few_runs_replace_a_node_that_returns_at_any_step() {
+    let outline = with_dead_nodes().losing(DiskLoss::Replaced);
+    check_reached(&outline.with_faults(&[]), dead_nodes::EVENTS);
+}
+
+#[test]
+fn random_runs_notice_a_replacement_during_a_larger_outage_or_after_a_return() {
+    let outline = with_dead_nodes().with_faults(&[Fault::Kill]);
+    check_noticed(
+        &outline,
+        "a lost rack is replaced",
+        dead_nodes::DURING_OUTAGE,
+    );
+    check_noticed(
+        &outline,
+        "a node that returns stays dead",
+        dead_nodes::STAYS_DEAD,
+    );
 }
 
 /// Of two nodes, the third that joins gets a vote.
