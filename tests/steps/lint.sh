@@ -23,7 +23,7 @@ step_format() {
 }
 
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
-    tests/nodes/mixed_calls.py loadgen/cross_check_pipeline.py benches/tail_causes.py)
+    tests/nodes/{dead_node,mixed_calls}.py loadgen/cross_check_pipeline.py benches/tail_causes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py tests/nodes/tiered_*.py

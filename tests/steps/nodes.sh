@@ -6,6 +6,7 @@ step cluster_variants rotating 240 alone  root,python,java,go 'the same with two
 step last_copy        default   90 shared python3 "an operator's mistakes destroy no last copy of a record"
 step kept_guards      ci        40 shared python3 'an upgrade keeps remembered defaults, set-aside copies and quarantined files'
 step ordinary_week    ci        40 shared python3 'ordinary operations under load leave nothing for the operator'
+step dead_node        ci        30 shared python3 'four nodes replace a dead one, and then outlive the loss of a second'
 step moves            rotating  90 alone  python,java 'replicas move under load and kills, and lose nothing'
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
@@ -56,6 +57,8 @@ step_last_copy() { operate last_copy; }
 step_kept_guards() { operate kept_guards; }
 
 step_ordinary_week() { operate ordinary_week; }
+
+step_dead_node() { operate dead_node; }
 
 operate() { # the script, and more arguments
     timeout -k 9 300 python3 -B "tests/nodes/$1.py" "$TARGET/tests/thalweg" "$SCRATCH" "${@:2}" &&
