@@ -66,7 +66,7 @@ mod tests {
             assert!(shown.contains("remote.log.storage.option."), "{shown}");
             assert!(!shown.contains("hunter2"), "{shown}");
         }
-        assert_eq!(config.set(key, "file:///home/a@b/tier"), Ok(()));
+        assert_eq!(config.set(key, "file:///mnt/a@b/tier"), Ok(()));
     }
 
     #[test]
