@@ -10,6 +10,7 @@ use thalweg_log::config_table::{Bounds, ConfigKind};
 use super::balance_table::BALANCE_CONFIGS;
 use super::broker_table::BROKER_CONFIGS;
 use super::console_table::CONSOLE_CONFIGS;
+use super::disk_table::DISK_CONFIGS;
 use super::group_bounds::GROUP_BOUNDS;
 use super::ignored_keys::{IGNORED_KEYS, is_remote_storage_key};
 use super::listener_key::{ListenerKey, is_of_a_listener};
@@ -81,6 +82,7 @@ impl BrokerKey {
             .iter()
             .chain(BALANCE_CONFIGS)
             .chain(CONSOLE_CONFIGS)
+            .chain(DISK_CONFIGS)
             .chain(GROUP_BOUNDS)
             .chain(STREAMS_CONFIGS)
             .chain(TIER_CONFIGS)
@@ -142,7 +144,9 @@ impl BrokerKey {
 
     /// Returns whether Kafka has this key too.
     pub fn is_kafkas(&self) -> bool {
-        let has_table = CONSOLE_CONFIGS.contains(self) || BALANCE_CONFIGS.contains(self);
+        let has_table = [BALANCE_CONFIGS, CONSOLE_CONFIGS, DISK_CONFIGS]
+            .iter()
+            .any(|it| it.contains(self));
         !THALWEG_KEYS.contains(&self.name) && !has_table
     }
 }
@@ -260,6 +264,7 @@ mod tests {
         assert!(BROKER_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(BALANCE_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(CONSOLE_CONFIGS.is_sorted_by_key(|key| key.name));
+        assert!(DISK_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(GROUP_BOUNDS.is_sorted_by_key(|key| key.name));
         assert!(NO_OP_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(STREAMS_CONFIGS.is_sorted_by_key(|key| key.name));

@@ -16,6 +16,7 @@ pub mod broker_config;
 pub mod broker_key;
 mod broker_table;
 mod console_table;
+pub mod disk_table;
 mod group_bounds;
 mod ignored_keys;
 pub mod listener_key;

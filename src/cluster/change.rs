@@ -82,6 +82,11 @@ pub enum ChangeKind {
     Access(Arc<AccessChange>),
     /// The identity object is stored, or a former prefix is emptied.
     Tier(TierCommand),
+    /// A node needs the records up to this timestamp deleted, or no longer does.
+    DiskCutoff {
+        node: NodeId,
+        cutoff: Option<WallMs>,
+    },
 }
 
 impl Topic {

@@ -290,6 +290,11 @@ pub enum Command {
     SwitchShard(ShardSwitch),
     /// Records what a broker has done in the object store. Needs `MetadataVersion::Tiering`.
     Tier(TierCommand),
+    /// Sets or withdraws a node's cutoff: see `disk_cutoffs`. Needs `MetadataVersion::Tiering`.
+    SetDiskCutoff {
+        node: NodeId,
+        cutoff: Option<WallMs>,
+    },
 }
 
 impl Command {

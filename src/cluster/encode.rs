@@ -96,6 +96,7 @@ enum KindRecord {
     QuorumMoved,
     Access(Arc<AccessChange>),
     Tier(TierCommand),
+    DiskCutoff(NodeId, Option<WallMs>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -227,6 +228,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
             None => ChangeKind::QuorumMoved,
         },
         KindRecord::Access(change) => ChangeKind::Access(change),
+        KindRecord::DiskCutoff(node, cutoff) => ChangeKind::DiskCutoff { node, cutoff },
         KindRecord::Tier(command) => ChangeKind::Tier(command),
     };
     let version = record.version;
@@ -273,6 +275,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         ChangeKind::Roster(change) => KindRecord::Roster(change.clone()),
         ChangeKind::ControllerEpoch { .. } | ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),
+        ChangeKind::DiskCutoff { node, cutoff } => KindRecord::DiskCutoff(*node, *cutoff),
         ChangeKind::Tier(command) => KindRecord::Tier(*command),
     }
 }

@@ -49,6 +49,7 @@ pub mod voter_racks;
 pub mod voting;
 
 mod delayed;
+mod disk_cutoffs;
 mod downgrade;
 mod durability;
 mod election_by_partition;

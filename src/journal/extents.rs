@@ -1,7 +1,7 @@
 //! Queries for retention, compaction and fetches: how large and how old the parts of a stream are,
 //! and which can be rewritten.
 
-use thalweg_base::{ByteCount, Ticks};
+use thalweg_base::{ByteCount, Span, Ticks};
 
 use super::cleaning::recount::later_parts;
 use super::entry::{Index, StreamId};
@@ -34,6 +34,8 @@ pub struct RetainedExtent {
     pub is_exact: bool,
     /// Whether it is in a sealed segment.
     pub is_sealed: bool,
+    /// The segment of its newest entries.
+    pub segment: u32,
 }
 
 /// An estimate of when an entry was appended.
@@ -82,8 +84,16 @@ impl Journal {
                 extent,
                 is_exact: part.is_exact && left == all,
                 is_sealed: part.segment != self.writer.open_segment(),
+                segment: part.segment,
             }
         })
+    }
+
+    /// Returns a segment below which all were sealed at least `age` ago, or by an earlier process.
+    pub fn segment_open_before(&self, age: Span, now: Ticks) -> u32 {
+        let mut segments = self.writer.catalog.segments.values().rev();
+        let old = segments.find(|it| it.opened_at.is_none_or(|at| now.since(at) >= age));
+        old.map_or(0, |segment| segment.number)
     }
 
     /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.

@@ -106,7 +106,7 @@ pub use requests::{
     SearchRequest, Settings, Snapshots, SortSettings, TIER_READ, UNCACHED, VERIFY,
 };
 pub use scrub::{ScrubRange, Scrubbed};
-pub use space::DiskUsage;
+pub use space::{DiskUsage, SpaceReport};
 pub use tailing::{TailEntry, TailGroup};
 pub use write::buffer::CopyNumber;
 

@@ -6,7 +6,7 @@
 
 use crate::files::next::Need;
 use crate::format::group::UNIT;
-use crate::write::pressure::SpaceWait;
+use crate::write::pressure::{DeadLimit, SpaceWait};
 use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::DiskSpace;
 
@@ -33,6 +33,34 @@ pub struct DiskUsage {
     /// Space for later writes: the rest of the open segment, prepared and recycled files, and the
     /// file that the sorter is writing.
     pub spare: ByteCount,
+}
+
+/// The time of writes for which `SpaceReport::recent` counts the segments.
+const RECENT_SPAN: Span = Span::seconds(3);
+
+/// What retention by the size of the disk must know about one journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SpaceReport {
+    pub disk: DiskSpace,
+    /// The usable space below which the reserve is near.
+    pub low: ByteCount,
+    /// The used bytes that are freed or reused without the deletion of an entry.
+    pub reclaimable: ByteCount,
+    /// The size of the segments that were opened in the last seconds.
+    pub recent: ByteCount,
+}
+
+impl SpaceReport {
+    /// Returns the report of a journal without files.
+    pub fn of(disk: DiskSpace) -> Self {
+        Self {
+            disk,
+            low: ByteCount(0),
+            reclaimable: ByteCount(0),
+            recent: ByteCount(0),
+        }
+    }
 }
 
 impl DiskUsage {
@@ -100,6 +128,28 @@ impl Journal {
     /// Returns the result of the last free-space query, or `None` before the first completes.
     pub fn disk_space(&self) -> Option<DiskSpace> {
         self.writer.files.space()
+    }
+
+    /// Sets the use of the disk, in percent, by which dead bytes must have been reclaimed.
+    pub fn set_disk_mark(&mut self, percent: Option<u64>) {
+        self.writer.mark_percent = percent;
+    }
+
+    /// Returns the state of the disk, or `None` before the first free-space query completes.
+    pub fn space_report(&self, now: Ticks) -> Option<SpaceReport> {
+        let (writer, files) = (&self.writer, &self.writer.files);
+        let payload_bytes = writer.catalog.totals.live.payload_bytes();
+        let tolerated = DeadLimit::tolerated_bytes(payload_bytes, writer.may_sort);
+        let dead = writer.sealed_dead_bytes().saturating_sub(tolerated);
+        let recent =
+            (writer.open_segment()).saturating_sub(self.segment_open_before(RECENT_SPAN, now));
+        let recent = u64::from(recent).min(writer.catalog.segments.len() as u64);
+        Some(SpaceReport {
+            disk: files.space()?,
+            low: files.low_space_bytes(),
+            reclaimable: ByteCount(dead + files.obsolete_bytes() + files.recycled_bytes()),
+            recent: ByteCount(recent * writer.settings.segment_bytes.0),
+        })
     }
 
     /// Sets for how long entries get `Busy` on a full disk while space is being reclaimed, before

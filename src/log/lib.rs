@@ -43,6 +43,8 @@ mod waiters;
 mod watches;
 
 mod backlog;
+mod disk_plan;
+mod disk_retention;
 mod follower_reads;
 mod offset_search;
 pub mod read;
@@ -96,6 +98,8 @@ pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
 pub use decompression::stored_bytes_max;
 pub use describe::ProducerFacts;
+pub use disk_plan::{DiskPlan, DiskReport};
+pub use disk_retention::{AgeSurvey, DiskLimits};
 pub use epochs::RELEASED_EPOCHS_MAX;
 pub use error::LogError;
 pub use future::{CopyState, ReplicaState};

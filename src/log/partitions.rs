@@ -10,6 +10,7 @@ use super::compaction_holds::CompactionHolds;
 use super::config::TopicConfig;
 use super::damage::Damage;
 use super::decompression::Decompression;
+use super::disk_retention::DiskLimits;
 use super::error::LogError;
 use super::follower_reads::ReadableSets;
 use super::former_replicas::FormerReplicas;
@@ -161,6 +162,7 @@ pub struct Partitions {
     pub(super) compaction_holds: CompactionHolds,
     /// The end of the current pause of retention and compaction: see `TopicConfig::is_paused`.
     pub pause_end: Option<WallMs>,
+    pub disk_limits: DiskLimits,
     /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
     /// Whether the cluster has a node below metadata version 15.
@@ -209,6 +211,7 @@ impl Partitions {
             compacted_cursor: StreamId(0),
             compaction_holds: CompactionHolds::new(),
             pause_end: None,
+            disk_limits: DiskLimits::default(),
             truncated: 0,
             has_older_nodes: false,
             decompression: Decompression::default(),

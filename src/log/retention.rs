@@ -35,7 +35,12 @@ impl Selected {
         }
     }
 
-    fn check_of(&self, partition: &Partition, journal: &Journal) -> RetentionCheck {
+    fn check_of(
+        &self,
+        partition: &Partition,
+        journal: &Journal,
+        space_end: Offset,
+    ) -> RetentionCheck {
         let high_watermark = partition.high_watermark.min(self.high_watermark);
         RetentionCheck {
             stream: self.stream,
@@ -45,6 +50,7 @@ impl Selected {
             stable_end: partition.last_stable_offset().min(high_watermark),
             settled: self.settled,
             added_bytes: self.added_bytes(partition, journal),
+            space_end,
         }
     }
 }
@@ -111,12 +117,15 @@ impl Partitions {
                 && !partition.config.is_paused(self.pause_end)
                 && (is_copy || !self.damage.refuses_writes(partition, &self.led))
             {
+                let (now, end_max) = (selected.time.at, selected.high_watermark);
+                let end_max = end_max.min(partition.high_watermark);
+                let space_end = self.disk_limits.end_of(partition, journal, now, end_max);
                 if partition.tier_id().is_some() {
-                    (self.tiered.checks).push(selected.check_of(partition, journal));
+                    (self.tiered.checks).push(selected.check_of(partition, journal, space_end));
                     self.selected.pop_front();
                     continue;
                 }
-                match retain_one(partition, journal, &selected) {
+                match retain_one(partition, journal, &selected, space_end) {
                     Ok(_) if is_copy && partition.local_start == partition.end => {
                         self.delete(journal, selected.stream)?;
                     }
@@ -232,11 +241,13 @@ fn grace_period(partition: &Partition, round: Span) -> Span {
     kept.map_or(round, |allowed| round.min(Span::millis(allowed)))
 }
 
-/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`.
+/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`, and those below
+/// `space_end`.
 fn retain_one(
     partition: &mut Partition,
     journal: &mut Journal,
     selected: &Selected,
+    space_end: Offset,
 ) -> Result<u64, JournalError> {
     if !partition.config.cleanup.delete {
         return Ok(0);
@@ -255,7 +266,8 @@ fn retain_one(
         let config = &partition.config;
         let is_old = |ms| end <= settled && is_too_old(extent, now, ms);
         let mut is_large = |bytes| sealed && exceeds_size(partition.stream, journal, added, bytes);
-        let is_due = config.retention_ms.is_some_and(is_old)
+        let is_due = end <= space_end
+            || config.retention_ms.is_some_and(is_old)
             || config.retention_bytes.is_some_and(&mut is_large)
             || (config.joint_limit).is_some_and(|it| is_old(it.ms) && is_large(it.bytes));
         if !is_due {

@@ -50,6 +50,8 @@ pub struct RetentionCheck {
     pub settled: Offset,
     /// The local bytes that may have been appended since the selection.
     pub added_bytes: u64,
+    /// The offset below which a replica's disk has no space for the records.
+    pub space_end: Offset,
 }
 
 /// The tiered partitions of a shard.

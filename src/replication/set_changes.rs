@@ -55,6 +55,7 @@ impl ChangedSets {
             ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
             | ChangeKind::Tier(_)
+            | ChangeKind::DiskCutoff { .. }
             | ChangeKind::ProducerIds { .. }
             | ChangeKind::RetentionClock { .. } => return,
             ChangeKind::ClusterNamed { .. }

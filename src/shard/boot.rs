@@ -158,6 +158,7 @@ impl Shard {
             listener_updates: ListenerUpdates::new(config.listener_count()),
             lifecycle: Lifecycle::default(),
             shard_moves: Box::default(),
+            disk_retention: Box::default(),
             config,
         };
         if let (Some(cluster), Some(controller)) = (&mut shard.cluster, &shard.controller) {

@@ -61,6 +61,7 @@ mod api;
 mod boot;
 mod changes;
 mod cluster;
+mod disk_retention;
 mod health;
 mod listener_updates;
 mod membership;

@@ -8,6 +8,7 @@ use crate::clients::Clients;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
 use crate::coordinator::Coordinators;
+use crate::disk_retention::DiskRetention;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::metrics::lag::LagMonitor;
@@ -53,6 +54,7 @@ pub struct Shard {
     pub(super) listener_updates: ListenerUpdates,
     pub(super) lifecycle: Lifecycle,
     pub(super) shard_moves: Box<ShardMoves>,
+    pub(super) disk_retention: Box<DiskRetention>,
     /// The cluster state, or `None` on a standalone node.
     pub(super) cluster: Option<Box<ClusterState>>,
 }
@@ -388,6 +390,7 @@ impl Shard {
                 Timer::ShareLocks => self.share_partitions.wake(replicas, turn),
                 Timer::Lag => self.continue_lag_round(),
                 Timer::Tick => self.tick(),
+                Timer::Disk => self.check_disk(),
                 Timer::Peers => self.peers_timer(),
                 Timer::ShardMoves => self.on_shard_moves_timer(),
                 Timer::StopDeadline => self.stop_deadline(),

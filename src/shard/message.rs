@@ -221,6 +221,8 @@ pub enum Message {
     ShardMove(Box<ShardMoveMessage>),
     /// A message of tiered storage.
     Tier(Box<TierMessage>),
+    /// A message of retention by the size of the disk.
+    Disk(Box<crate::disk_retention::DiskMessage>),
 }
 
 impl Message {

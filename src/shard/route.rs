@@ -152,6 +152,7 @@ impl Shard {
             Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Link(message) => self.on_link_message(from, *message),
             Message::ShardMove(message) => self.on_shard_move_message(*message),
+            Message::Disk(message) => self.on_disk_message(from, *message),
             Message::Tier(message) => self.on_tier_message(from, *message),
 
             Message::Txn(TxnMessage::Request {

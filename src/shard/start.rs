@@ -392,6 +392,7 @@ impl Shard {
             self.store_history_position();
         }
         self.report_logs();
+        self.watch_disk();
         self.turn.set_tick();
     }
 

@@ -80,20 +80,38 @@ impl Shard {
     /// Selects the next partitions for retention, and those that need compaction. A
     /// standalone node needs no confirmation.
     fn clean_up(&mut self, time: RetentionTime) {
-        self.replicas.partitions.pause_end = self.cleanup_pause_end();
-        let replicas = &mut self.replicas;
         let round = self.config.partitions.retention_check;
-        let count = checked_per_tick(replicas.partitions.count(), round);
-        let skips_confirmation = is_planted("cleanup trusts the session timeout")
-            && !replicas.may_be_deposed(time.ticks);
-        let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
-        if self.cluster.is_none() || skips_confirmation {
+        self.check_retention(
+            time,
+            checked_per_tick(self.replicas.partitions.count(), round),
+        );
+        if self.cluster.is_some() && !self.skips_confirmation(time) {
+            self.replicas.compactor.require_confirmation();
+        }
+        self.replicas.check_compaction(time);
+    }
+
+    /// Checks further partitions between two ticks, because a disk is above its mark.
+    pub(super) fn retain_for_space(&mut self, time: RetentionTime) {
+        self.check_retention(time, self.replicas.partitions.count().min(PER_TICK_MAX));
+        self.retain_tiered();
+    }
+
+    fn check_retention(&mut self, time: RetentionTime, count: usize) {
+        self.replicas.partitions.pause_end = self.cleanup_pause_end();
+        self.update_disk_limits();
+        let is_confirmed = self.cluster.is_none() || self.skips_confirmation(time);
+        let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
+        if is_confirmed {
             log_interruption(partitions.retain(journal, time, count));
         } else {
             log_interruption(partitions.select_for_retention(journal, time, count));
-            replicas.compactor.require_confirmation();
         }
-        replicas.check_compaction(time);
+    }
+
+    fn skips_confirmation(&self, time: RetentionTime) -> bool {
+        is_planted("cleanup trusts the session timeout")
+            && !self.replicas.may_be_deposed(time.ticks)
     }
 
     /// Tells all shards if the metadata is confirmed up to a later time. Runs on shard 0.
@@ -120,6 +138,7 @@ impl Shard {
         }
         self.metadata.confirmed_at = at.max(self.metadata.confirmed_at);
         self.replicas.partitions.pause_end = self.cleanup_pause_end();
+        self.update_disk_limits();
         let replicas = &mut self.replicas;
         log_interruption((replicas.partitions).retain_selected(&mut replicas.journal, at));
         replicas.compactor.confirm(at);

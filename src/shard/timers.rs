@@ -101,6 +101,8 @@ pub enum Timer {
     Lag,
     /// Periodic work: retention, cleaning, expiry of producers.
     Tick,
+    /// The next check for retention by the size of the disk.
+    Disk,
     /// Periodic cluster work: dials, peer timeouts and ISR checks.
     Peers,
     /// The next step of a move between the shards of this node.

@@ -183,7 +183,7 @@ impl Tiering {
                 if is_blocked || !self.store.may_start(Kind::Read, now) {
                     return Progress::Blocked;
                 }
-                self.read_footer(stream, id, FOOTER_GUESS_BYTES, now);
+                self.read_footer(stream, id, now);
                 return Progress::Loading;
             }
             Located::Chunk(place) => place,
@@ -272,7 +272,7 @@ impl Tiering {
             Located::NeedsFooter(span) => {
                 let id = (place.id.0, span.object);
                 if !self.downloads.cache.has_footer(id) {
-                    self.read_footer(stream, id, FOOTER_GUESS_BYTES, now);
+                    self.read_footer(stream, id, now);
                     self.wake();
                 }
             }
@@ -291,14 +291,15 @@ impl Tiering {
         place.index..place.index + count.max(1)
     }
 
-    fn read_footer(&mut self, stream: StreamId, id: ObjectId, bytes: u32, now: Ticks) {
+    fn read_footer(&mut self, stream: StreamId, id: ObjectId, now: Ticks) {
         let loaded = self.partitions[&stream].loaded();
         let prefix = &loaded.expect("it has a span").prefix;
         let read = FooterRead {
             stream,
             id,
             key: Object::Data(id.1).key(prefix),
-            bytes,
+            // A smaller object has fewer chunks.
+            bytes: (id.1.bytes / 1_024).clamp(1_024, FOOTER_GUESS_BYTES),
         };
         self.downloads.cache.begin_footer(id, now);
         self.start_footer_read(read, now);

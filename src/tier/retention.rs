@@ -66,6 +66,8 @@ impl Tiering {
     fn check_move(&mut self, check: &RetentionCheck, context: &Context<'_>) {
         let partition = state_of(&mut self.partitions, check.stream);
         let (past_end, is_forced) = past_local_retention(check, context.journal);
+        let is_forced = is_forced || check.space_end > partition.local_start.max(past_end);
+        let past_end = past_end.max(check.space_end);
         let until = match is_planted("open transactions are moved") {
             true => past_end.min(check.high_watermark),
             false => past_end.min(check.stable_end),

@@ -297,6 +297,11 @@ impl Files {
         (self.spares.on_disk() + preparing + next + reserve) * self.segment_bytes.0
     }
 
+    /// Returns the length of the files that wait to be reused or deleted.
+    pub fn recycled_bytes(&self) -> u64 {
+        self.spares.on_disk() * self.segment_bytes.0
+    }
+
     /// Returns a file number that is not in use.
     pub fn new_file(&mut self) -> FileId {
         self.next_file += 1;

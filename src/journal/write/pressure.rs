@@ -43,6 +43,12 @@ impl DeadLimit {
         limits.min().map(Self)
     }
 
+    /// Returns the dead bytes that remain when space is low. Without the sorter, a segment is
+    /// reclaimed only once a quarter of it is dead.
+    pub fn tolerated_bytes(payload_bytes: u64, may_sort: bool) -> u64 {
+        payload_bytes / if may_sort { SCALE / LIMIT_MIN } else { 3 }
+    }
+
     pub fn is_exceeded(self, dead_bytes: u64, payload_bytes: u64) -> bool {
         u128::from(dead_bytes) * u128::from(SCALE) > u128::from(payload_bytes) * u128::from(self.0)
     }

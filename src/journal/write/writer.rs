@@ -106,6 +106,8 @@ pub struct Writer {
     pub(super) version: u16,
     /// Whether sorting is enabled, and not paused after a failed write.
     pub may_sort: bool,
+    /// The use of the disk, in percent, from which its space counts as low for dead bytes.
+    pub mark_percent: Option<u64>,
     /// Whether new sorted files get packed rows.
     pub packs_rows: bool,
     /// Whether the disk lacks the space for a sorted file, so that the cleaner must free some.
@@ -172,6 +174,7 @@ impl Writer {
             superblock_in_flight: false,
             version: start.superblock.version,
             may_sort: false,
+            mark_percent: None,
             packs_rows: start.superblock.version >= VERSION_WITH_PACKING,
             sorter_lacks_space: false,
             activity: Activity::new(now.ticks),
@@ -262,6 +265,10 @@ impl Writer {
     /// Returns the limit on dead bytes, if the sealed segments together exceed it.
     pub fn exceeded_limit(&self) -> Option<DeadLimit> {
         let (space, low) = (self.files.space(), self.files.low_space_bytes());
+        let marked = space.zip(self.mark_percent);
+        let low = marked.map_or(low, |(it, mark)| {
+            low.max(ByteCount(it.total.0 / 100 * (100 - mark)))
+        });
         let limit = DeadLimit::of(space, low, self.activity.is_idle)?;
         let payload_bytes = self.catalog.totals.live.payload_bytes();
         (limit.is_exceeded(self.sealed_dead_bytes(), payload_bytes)).then_some(limit)

@@ -34,7 +34,11 @@ const LARGE_BATCH: &str = "Compaction cannot decompress a batch, and keeps all n
 impl Shard {
     /// Returns each possible reason and, if it applies, a description with the way to end it.
     pub(crate) fn cleanup_holds(&self) -> impl Iterator<Item = (&'static str, Option<String>)> {
-        self.local_holds().into_iter().chain(self.tier_holds())
+        let disk = [("disk_minimum_age", self.disk_hold())];
+        self.local_holds()
+            .into_iter()
+            .chain(self.tier_holds())
+            .chain(disk)
     }
 
     fn local_holds(&self) -> [(&'static str, Option<String>); 10] {

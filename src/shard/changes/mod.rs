@@ -75,6 +75,7 @@ impl Shard {
             self.sets_changed(&changed);
             self.configure_copies();
             self.configure_tiering();
+            self.watch_disk();
             self.report_logs();
             self.store_history_position();
             self.turn.send(ShardId::ZERO, Message::Applied { version });
@@ -164,6 +165,7 @@ impl Shard {
             | ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
             | ChangeKind::Tier(_)
+            | ChangeKind::DiskCutoff { .. }
             | ChangeKind::Membership(_) => {}
             ChangeKind::Roster(_) => self.update_topic_defaults(),
             ChangeKind::ProducerIds { first, count } => {

@@ -14,7 +14,7 @@ use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{BROKER_ONLY, CLEANUP_HOLDS, CONTROLLER_ONLY, WITH_CONTROLLERS};
-use thalweg_wire::codes::{CORDONED, DISK_FULL, METADATA_STALLED, SHARD_COUNT};
+use thalweg_wire::codes::{CORDONED, DISK_FULL, DISK_RETENTION, METADATA_STALLED, SHARD_COUNT};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -37,6 +37,10 @@ impl Shard {
             holds.retain(|_, text| text.is_some());
             let json = serde_json::json!(holds).to_string();
             (response.unknown_tagged_fields).insert(CLEANUP_HOLDS, json.into());
+        }
+        if request.unknown_tagged_fields.contains_key(&DISK_RETENTION) {
+            let field = self.describe_disk_retention();
+            (response.unknown_tagged_fields).extend(field.map(|it| (DISK_RETENTION, it)));
         }
         self.respond(context, &response);
     }

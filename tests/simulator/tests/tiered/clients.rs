@@ -1,6 +1,6 @@
 //! The clients of one partition, which run beside the faults and compare all with its ledger.
 
-use super::ledger::{Entry, Ledger};
+use super::ledger::{Entry, Ledger, Retention};
 use super::world::{EARLIEST, World, delete_records_of, list_offsets_of, padded};
 use simulator::broker::{fetch_of, produce_of};
 use simulator::cluster::clients::{ClientChannel, RequestState, assert_retriable};
@@ -61,8 +61,8 @@ impl Clients {
         (0..self.readers.len()).for_each(|reader| self.read(reader, world));
         self.search(world);
         self.has_deleted = false;
-        // The check of transactions needs all their records.
-        if self.writer.is_some() {
+        // The check of transactions needs all their records, and small disks are to fill.
+        if self.writer.is_some() && !matches!(self.ledger.retention, Retention::Disk(_)) {
             self.delete(world);
         }
     }

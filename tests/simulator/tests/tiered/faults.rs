@@ -166,7 +166,7 @@ impl Run {
     fn change_settings(&mut self, node: usize) -> Option<String> {
         let cluster = &mut self.world.cluster;
         let edit = match self.random.below(1_000) {
-            0..=4 if !self.is_tiered => TIERED[0],
+            0..=4 if self.awaits_tiering => TIERED[0],
             5 => ("local.retention.ms", "0"),
             6 => ("local.retention.ms", "7000"),
             7 => ("local.retention.bytes", "20000"),
@@ -175,7 +175,7 @@ impl Run {
                 return Some("a transaction stays open".to_owned());
             }
             // With a limit by time, a clock that is ahead may delete records early.
-            10 if !matches!(self.retention, Retention::Ms(_)) => {
+            10 if !matches!(self.retention, Retention::Ms(_) | Retention::Disk(_)) => {
                 let ms = self.random.below(15_000).cast_signed() - 5_000;
                 cluster.net.world(node).jump_wall_clock(ms);
                 return Some(format!("its clock jumps by {ms} ms"));
@@ -204,7 +204,7 @@ impl Run {
         self.silent_steps = 0;
         self.world.set_all_store_faults(|_| {});
         self.world.settle();
-        if !std::mem::replace(&mut self.is_tiered, true) {
+        if std::mem::take(&mut self.awaits_tiering) {
             self.world.until("the topic is tiered", |world| {
                 world.try_alter(TOPIC, &TIERED[..1]).0 == 0
             });

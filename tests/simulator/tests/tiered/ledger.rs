@@ -16,6 +16,8 @@ pub enum Retention {
     Unlimited,
     Ms(i64),
     Bytes(usize),
+    /// By the size of the disk, with this minimum age.
+    Disk(i64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +96,7 @@ impl Ledger {
     pub fn start_max(&self, now_ms: i64) -> i64 {
         let retained = match self.retention {
             Retention::Unlimited => 0,
-            Retention::Ms(ms) => {
+            Retention::Ms(ms) | Retention::Disk(ms) => {
                 let mut kept = self.entries.range(self.requested_start..);
                 let first = kept.find(|it| it.1.time >= now_ms - ms);
                 first.map_or(i64::MAX, |it| *it.0)

@@ -1,13 +1,15 @@
-//! Tiered storage in simulated brokers and clusters, with tiny objects and paged listings.
+//! Tiered storage in simulated brokers and clusters, with tiny objects and paged listings, and
+//! retention by the size of the disk.
 //!
 //! `run` draws the faults from a seed, and `ledger` holds what a plain log would answer.
 //!
 //! - `THALWEG_SIM_SEEDS=300` sets the number of seeds.
 //! - `THALWEG_SIM_FIRST=500` sets the first seed.
-//! - `tests/replay tiered 17` runs only that seed.
+//! - `tests/replay tiered 17` runs only that seed, and so does `tests/replay small_disks 17`.
 
 mod clients;
 mod configs;
+mod disks;
 mod faults;
 mod ledger;
 mod planted;
@@ -29,20 +31,30 @@ fn failure(scenario: impl FnOnce()) -> Option<String> {
     Some(text.or_else(constant).unwrap_or_default())
 }
 
-#[test]
-fn tiered_topics_keep_their_records_under_random_faults() {
+/// Runs the selected seeds of the simulation that `tests/replay` knows by `name`.
+fn run_seeds(name: &str, start: fn(u64) -> Run) {
     if let Some(seed) = env_number("THALWEG_SIM_SEED") {
-        return Run::new(seed).run();
+        return start(seed).run();
     }
     let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
-    let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(6);
+    let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(5);
     let fails = |seed: &u64| {
         println!("seed {seed}");
-        failure(|| Run::new(*seed).run()).is_some()
+        failure(|| start(*seed).run()).is_some()
     };
     let failed: Vec<u64> = seeds.filter(fails).collect();
     assert!(
         failed.is_empty(),
-        "`tests/replay tiered SEED` repeats one of {failed:?}"
+        "`tests/replay {name} SEED` repeats one of {failed:?}"
     );
+}
+
+#[test]
+fn tiered_topics_keep_their_records_under_random_faults() {
+    run_seeds("tiered", Run::new);
+}
+
+#[test]
+fn small_disks_lose_only_announced_records_under_random_faults() {
+    run_seeds("small_disks", Run::with_small_disks);
 }

@@ -26,6 +26,18 @@ fn random_runs_notice_planted_bugs() {
 }
 
 #[test]
+fn runs_on_small_disks_notice_planted_bugs() {
+    for bug in ["no minimum age", "unlimited topics make space"] {
+        let _planted = plant(bug);
+        let mut failures = (0..10).filter_map(|seed| failure(|| Run::with_small_disks(seed).run()));
+        assert!(
+            failures.any(|it| it.contains("records are lost")),
+            "not noticed: {bug}"
+        );
+    }
+}
+
+#[test]
 fn scripts_notice_planted_bugs() {
     let scripts: [(&str, fn(), &str); 8] = [
         ("the lowest rank decides", offsets_are_reused, "abandoned"),

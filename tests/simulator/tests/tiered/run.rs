@@ -1,12 +1,13 @@
 //! One seed: rounds of clients beside random faults, each followed by a check of the whole log.
 
 use super::clients::Clients;
+use super::disks;
 use super::ledger::{Ledger, Retention};
 use super::world::{TIERED, TOPIC, World};
 use simulator::cluster::chance::env_number;
 use simulator::cluster::transactions::{self, Transactor};
-use thalweg_base::Span;
 use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Span};
 
 pub const PARTITIONS: i32 = 2;
 const STEP: Span = Span::millis(25);
@@ -25,8 +26,8 @@ pub struct Run {
     /// The steps for which the transactional producer stays silent.
     pub silent_steps: u64,
     pub retention: Retention,
-    /// Whether `TOPIC` is tiered yet.
-    pub is_tiered: bool,
+    /// Whether `TOPIC` is to become tiered in the first round.
+    pub awaits_tiering: bool,
     /// Whether a copy was damaged or wiped in this round. A second loss could take the last one.
     pub has_lost_copy: bool,
     /// The nodes that have another bucket, or none.
@@ -35,24 +36,56 @@ pub struct Run {
     has_passed: bool,
 }
 
+/// Draws the shard count of each node.
+fn draw_shards(random: &mut Random) -> Vec<u16> {
+    let nodes = [1, 3, 3, 4][random.below(4) as usize];
+    (0..nodes)
+        .map(|_| 1 + u16::from(random.one_in(3)))
+        .collect()
+}
+
 impl Run {
+    /// Starts a run in which both topics are tiered.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::with_seed(seed).fork(21);
-        let nodes = [1, 3, 3, 4][random.below(4) as usize];
-        let shards = Vec::from_iter((0..nodes).map(|_| 1 + u16::from(random.one_in(3))));
-        let mut world = World::down(seed, &shards);
+        let mut world = World::down(seed, &draw_shards(&mut random));
         world.settle();
         let (retention, limit) = match random.below(4) {
             0 => (Retention::Ms(16_000), ("retention.ms", "16000")),
             1 => (Retention::Bytes(200_000), ("retention.bytes", "200000")),
             _ => (Retention::Unlimited, ("retention.bytes", "-1")),
         };
-        // Otherwise the topic is tiered later, when some of its records are already deleted.
-        let is_tiered = !random.one_in(3);
-        let is_set = |key| key != limit.0 && (is_tiered || key != TIERED[0].0);
+        // Some of the records are then already deleted when the topic is tiered.
+        let awaits_tiering = random.one_in(3);
+        let is_set = |key| key != limit.0 && !(awaits_tiering && key == TIERED[0].0);
         let configs = TIERED.into_iter().filter(|it| is_set(it.0)).chain([limit]);
         world.create(TOPIC, PARTITIONS, &Vec::from_iter(configs));
         world.create(transactions::TOPIC, transactions::PARTITIONS, &TIERED);
+        let mut run = Self::of(world, retention, random);
+        run.awaits_tiering = awaits_tiering;
+        run
+    }
+
+    /// Starts a run on small and unequal disks. `TOPIC` is untiered, and the transactions must be
+    /// kept, on the disks or in the bucket.
+    pub fn with_small_disks(seed: u64) -> Self {
+        let mut random = Random::with_seed(seed).fork(22);
+        let (shards, min_ms) = (draw_shards(&mut random), 500 + random.below(6_000));
+        let mut world = World::down(seed, &shards);
+        world.capacities =
+            Vec::from_iter(shards.iter().map(|_| ByteCount::mib(12 + random.below(8))));
+        world.cluster.broker_configs.extend([
+            (disks::PERCENT, (5 + random.below(20)).to_string()),
+            (disks::MIN_MS, min_ms.to_string()),
+        ]);
+        world.settle();
+        world.create(TOPIC, PARTITIONS, &[]);
+        let kept = &TIERED[random.below(2) as usize..2];
+        world.create(transactions::TOPIC, transactions::PARTITIONS, kept);
+        Self::of(world, Retention::Disk(min_ms.cast_signed()), random)
+    }
+
+    fn of(world: World, retention: Retention, mut random: Random) -> Self {
         let plain = (0..PARTITIONS).map(|it| Ledger::new((TOPIC, it), retention));
         let transactional = (0..transactions::PARTITIONS)
             .map(|it| Ledger::new((transactions::TOPIC, it), Retention::Unlimited));
@@ -63,13 +96,13 @@ impl Run {
         });
         Self {
             clients: clients.collect(),
-            transactor: Transactor::new(fork(), seed % 2 == 1),
-            events: vec![format!("shards {shards:?}, {retention:?}")],
+            transactor: Transactor::new(fork(), world.cluster.seed % 2 == 1),
+            events: vec![format!("{} nodes, {retention:?}", world.cluster.nodes)],
             world,
             random,
             silent_steps: 0,
             retention,
-            is_tiered,
+            awaits_tiering: false,
             has_lost_copy: false,
             misconfigured: Vec::new(),
             has_passed: false,
@@ -85,8 +118,12 @@ impl Run {
                 self.restore(backup);
             }
         }
-        self.verify_bucket();
-        self.verify_loss_of_an_object();
+        if let Retention::Disk(_) = self.retention {
+            self.verify_disks();
+        } else {
+            self.verify_bucket();
+            self.verify_loss_of_an_object();
+        }
         self.has_passed = true;
     }
 

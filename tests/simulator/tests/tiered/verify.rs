@@ -64,6 +64,21 @@ impl Run {
         assert_eq!(world.metric("thalweg_remote_missing_ranges"), 0);
     }
 
+    /// Asserts that no node needs more records deleted in the end, and that the replicas agree.
+    pub fn verify_disks(&mut self) {
+        let world = &mut self.world;
+        world.cluster.advance(Span::seconds(10));
+        world.until("all cutoffs are withdrawn", |world| {
+            (world.cluster.metadata(0)).is_some_and(|it| it.disk_cutoffs().is_empty())
+        });
+        for clients in &mut self.clients {
+            verify_partition(world, &mut clients.ledger, &mut self.random);
+        }
+        if world.cluster.nodes > 1 {
+            world.cluster.check_replicas();
+        }
+    }
+
     /// Deletes or damages the objects of one offset. That must be reported, and harm no others.
     pub fn verify_loss_of_an_object(&mut self) {
         let (world, place) = (&mut self.world, (transactions::TOPIC, 0));
@@ -72,7 +87,7 @@ impl Run {
         let (is_deleted, mut lost) = (self.random.one_in(2), offset..offset);
         for (key, object) in world.data_objects(place) {
             if (object.first.0..object.end.0).contains(&offset) {
-                lost = lost.start.min(object.first.0)..lost.end.max(object.end.0);
+                lost = lost.start.min(object.first.0)..lost.end.max(object.end.0.min(end));
                 let mut bytes = world.bucket.objects().remove(&key).unwrap().to_vec();
                 bytes.reverse();
                 (world.bucket.objects()).extend((!is_deleted).then(|| (key, bytes.into())));

@@ -9,7 +9,7 @@ use simulator::clients::fetched::{self, Offsets, Record};
 use simulator::cluster::clients::assert_retriable;
 use simulator::cluster::{Cluster, TIMEOUT};
 use thalweg_base::{ByteCount, Span};
-use thalweg_runtime::sim::{Bucket, SimStore, StoreFaults};
+use thalweg_runtime::sim::{Bucket, DiskFaults, SimStore, StoreFaults};
 use thalweg_tier::{DataObject, Object};
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -38,6 +38,8 @@ pub const FIRST: Place<'static> = (TOPIC, 0);
 pub struct World {
     pub cluster: Cluster,
     pub bucket: Bucket,
+    /// The size of each node's disks, if they are small.
+    pub capacities: Vec<ByteCount>,
 }
 
 pub fn list_offsets_of((topic, partition): Place<'_>, time: i64) -> ListOffsetsRequest {
@@ -87,6 +89,7 @@ impl World {
         let mut world = Self {
             cluster,
             bucket: Bucket::default(),
+            capacities: Vec::new(),
         };
         (0..shards.len()).for_each(|node| world.connect_store(node, Some(world.bucket.clone())));
         world
@@ -128,6 +131,15 @@ impl World {
     }
 
     pub fn boot(&mut self, node: usize) {
+        if let Some(&capacity) = self.capacities.get(node) {
+            let faults = DiskFaults {
+                capacity,
+                ..DiskFaults::NONE
+            };
+            for shard in self.cluster.shards(node) {
+                self.cluster.set_faults(node, shard.0, faults);
+            }
+        }
         self.cluster.boot_as(node, self.cluster.nodes > 1);
     }
 

@@ -1,0 +1,207 @@
+//! Retention by the size of the disk: what it deletes, what it spares, and where it stops.
+
+use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, Place, TIERED, TIME, TOPIC, World, padded};
+use simulator::broker::configs::{BROKER, SET, edit_of};
+use simulator::broker::{produce_of, text};
+use simulator::clients::copied::{outcome, plain};
+use simulator::clients::requests::{offset_commit, offset_fetch};
+use thalweg_base::{ByteCount, Span};
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::codes::{CLEANUP_HOLDS, DISK_RETENTION};
+use thalweg_wire::messages::DescribeClusterRequest;
+
+pub const PERCENT: &str = "log.retention.disk.percent";
+pub const MIN_MS: &str = "log.retention.disk.min.ms";
+const SMALLEST: ByteCount = ByteCount::mib(16);
+const BATCH_BYTES: usize = 20_000;
+const PARTITIONS: i32 = 4;
+/// The batches that fill the smallest disk. They take 8 s.
+const BATCHES_PER_DISK: usize = SMALLEST.0 as usize / BATCH_BYTES;
+
+/// Starts nodes whose last has the smallest disk, and creates `TOPIC`.
+fn start(seed: u64, nodes: usize, configs: &[(&str, &str)]) -> World {
+    let mut world = World::down(seed, &vec![1; nodes]);
+    world.capacities = Vec::from_iter(
+        (1..=nodes as u64)
+            .rev()
+            .map(|it| ByteCount(it * SMALLEST.0)),
+    );
+    world.cluster.broker_configs.truncate(1);
+    world.settle();
+    world.create(TOPIC, PARTITIONS, configs);
+    world
+}
+
+fn configure(world: &mut World, percent: &str, min_ms: &str) {
+    let edits = [(PERCENT, SET, Some(percent)), (MIN_MS, SET, Some(min_ms))];
+    let response = world.cluster.call(0, &edit_of(BROKER, "", &edits), 1);
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+}
+
+/// Writes batches with the timestamps that `time_of` gives for the present. Returns the number that
+/// were accepted before the first refusal.
+fn write(world: &mut World, count: usize, time_of: fn(i64) -> i64) -> usize {
+    let value = padded("", BATCH_BYTES);
+    let is_accepted = |number: &usize| {
+        let place = (TOPIC, *number as i32 % PARTITIONS);
+        let batch = BatchBuilder::new().value(time_of(world.now_ms()), &value);
+        let request = produce_of(TOPIC, place.1, -1, batch.build());
+        let (leader, next) = (
+            world.leader(place).unwrap(),
+            world.cluster.net.now() + Span::millis(10),
+        );
+        let code = outcome(&world.cluster.call(leader, &request, 9)).0;
+        world.cluster.advance(next.since(world.cluster.net.now()));
+        code == 0
+    };
+    (0..count).take_while(is_accepted).count()
+}
+
+fn deleted_batches(world: &mut World, start: i64) -> usize {
+    let starts = (0..PARTITIONS).map(|partition| world.offset((TOPIC, partition), start));
+    starts.sum::<i64>() as usize
+}
+
+fn described(world: &mut World, node: usize, tag: i32) -> Option<serde_json::Value> {
+    let request =
+        DescribeClusterRequest::default().with_unknown_tagged_field(tag, text("").into_bytes());
+    let response = world.cluster.call(node, &request, 1);
+    Some(serde_json::from_slice(response.unknown_tagged_fields.get(&tag)?).unwrap())
+}
+
+fn is_held(world: &mut World, node: usize) -> bool {
+    described(world, node, CLEANUP_HOLDS).unwrap()["disk_minimum_age"].is_string()
+}
+
+#[test]
+fn ten_times_the_smallest_disk_is_written_and_protected_topics_lose_nothing() {
+    for nodes in [1, 3] {
+        let mut world = start(40, nodes, &[]);
+        let protected: [(Place<'_>, _); 3] = [
+            (("unlimited", 0), ("retention.ms", "-1")),
+            (("compacted", 0), ("cleanup.policy", "compact")),
+            (("both", 0), ("cleanup.policy", "compact,delete")),
+        ];
+        for (place, config) in protected {
+            world.create(place.0, 1, &[config]);
+            let request = produce_of(place.0, 0, -1, plain(0, &["a=1"]));
+            world.call_leader(place, (&request, 9), |it| outcome(it).0);
+        }
+        let commit = offset_commit("g", TOPIC, 5);
+        (world.cluster).call_coordinator((0, "g"), &commit, 8, |it| {
+            it.topics[0].partitions[0].error_code
+        });
+        world.alter("__consumer_offsets", &[("cleanup.policy", "delete")]);
+        configure(&mut world, "80", "1000");
+
+        for round in 1..=20 {
+            let count = BATCHES_PER_DISK / 2;
+            assert_eq!(
+                write(&mut world, count, |now| now),
+                count,
+                "a write is refused"
+            );
+            let kept = round * count - deleted_batches(&mut world, EARLIEST);
+            assert!(kept >= count, "only {kept} batches are kept");
+        }
+
+        let status = described(&mut world, nodes - 1, DISK_RETENTION).unwrap();
+        assert!(
+            (4_000..7_000).contains(&status["age_ms"].as_i64().unwrap()),
+            "{status}"
+        );
+        assert_eq!(status["is_deleting"], true);
+        assert!(!is_held(&mut world, nodes - 1));
+        world.restart();
+        protected
+            .iter()
+            .for_each(|it| assert_eq!(world.read(it.0, 0).len(), 1));
+        let fetch = offset_fetch("g", TOPIC);
+        let fetched = (world.cluster).call_coordinator((0, "g"), &fetch, 7, |it| it.error_code);
+        assert_eq!(fetched.topics[0].partitions[0].committed_offset, 5);
+    }
+}
+
+#[test]
+fn without_the_key_the_disk_fills() {
+    let mut world = start(41, 1, &[]);
+
+    assert!(write(&mut world, BATCHES_PER_DISK, |now| now) < BATCHES_PER_DISK);
+
+    assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
+    assert_eq!(described(&mut world, 0, DISK_RETENTION), None);
+    // The key also helps once the disk is full.
+    configure(&mut world, "70", "1000");
+    world.until("a write is accepted", |it| write(it, 1, |now| now) == 1);
+}
+
+#[test]
+fn records_below_the_minimum_age_stay_whatever_their_timestamps() {
+    for time_of in [|now| now, |_| TIME - 86_400_000] {
+        let mut world = start(42, 1, &[]);
+        configure(&mut world, "50", "120000");
+
+        assert!(write(&mut world, BATCHES_PER_DISK, time_of) < BATCHES_PER_DISK);
+        world.cluster.advance(Span::seconds(60));
+
+        assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
+        assert!(is_held(&mut world, 0));
+        world.until("records go at that age", |it| {
+            deleted_batches(it, EARLIEST) > 0
+        });
+    }
+}
+
+#[test]
+fn dead_bytes_are_reclaimed_before_a_record_goes() {
+    let mut world = start(43, 1, &[]);
+    write(&mut world, BATCHES_PER_DISK * 7 / 10, |now| now);
+    let deleted = world.delete_records(FIRST, -1) as usize;
+
+    configure(&mut world, "70", "1000");
+    world.cluster.advance(Span::seconds(60));
+
+    assert_eq!(deleted_batches(&mut world, EARLIEST), deleted);
+    let disk = world
+        .cluster
+        .with_journal(0, |journal, _| journal.disk_usage());
+    assert!(disk.total().0 < SMALLEST.0 * 7 / 10, "{disk:?}");
+}
+
+#[test]
+fn a_tiered_topic_moves_its_records_instead() {
+    let mut world = start(44, 3, &TIERED[..1]);
+    world.until("the identity is stored", |it| {
+        !it.bucket.objects().is_empty()
+    });
+    world.set_all_store_faults(|it| it.latency.1 = Span::millis(2));
+    configure(&mut world, "70", "1000");
+
+    let count = 3 * BATCHES_PER_DISK;
+    assert_eq!(write(&mut world, count, |now| now), count);
+
+    assert!(deleted_batches(&mut world, EARLIEST_LOCAL) > 2 * BATCHES_PER_DISK);
+    assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
+    assert_eq!(
+        world.read(FIRST, 0).len(),
+        count.div_ceil(PARTITIONS as usize)
+    );
+}
+
+#[test]
+fn a_small_disk_limits_only_its_own_topics_and_only_while_the_key_is_set() {
+    let mut world = start(45, 3, &[]);
+    world.cluster.create_on("elsewhere", &[0, 1], "1");
+    world.write(("elsewhere", 0), 10);
+    configure(&mut world, "70", "1000");
+    write(&mut world, BATCHES_PER_DISK, |now| now);
+    assert_eq!(world.offset(("elsewhere", 0), EARLIEST), 0);
+
+    configure(&mut world, "-1", "1000");
+    world.cluster.advance(Span::seconds(2));
+
+    assert!(world.cluster.metadata(0).unwrap().disk_cutoffs().is_empty());
+    let deleted = deleted_batches(&mut world, EARLIEST);
+    write(&mut world, BATCHES_PER_DISK / 5, |now| now);
+    assert!(deleted > 0 && deleted == deleted_batches(&mut world, EARLIEST));
+}
