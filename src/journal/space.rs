@@ -45,7 +45,9 @@ pub struct SpaceReport {
     pub disk: DiskSpace,
     /// The usable space below which the reserve is near.
     pub low: ByteCount,
-    /// The used bytes that are freed or reused without the deletion of an entry.
+    /// The present length of the journal's files. `disk` is from the last query.
+    pub files: ByteCount,
+    /// The bytes of them that are freed or reused without the deletion of an entry.
     pub reclaimable: ByteCount,
     /// The size of the segments that were opened in the last seconds.
     pub recent: ByteCount,
@@ -57,6 +59,7 @@ impl SpaceReport {
         Self {
             disk,
             low: ByteCount(0),
+            files: ByteCount(0),
             reclaimable: ByteCount(0),
             recent: ByteCount(0),
         }
@@ -141,13 +144,19 @@ impl Journal {
         let payload_bytes = writer.catalog.totals.live.payload_bytes();
         let tolerated = DeadLimit::tolerated_bytes(payload_bytes, writer.may_sort);
         let dead = writer.sealed_dead_bytes().saturating_sub(tolerated);
-        let recent =
-            (writer.open_segment()).saturating_sub(self.segment_open_before(RECENT_SPAN, now));
-        let recent = u64::from(recent).min(writer.catalog.segments.len() as u64);
+        let reclaimable = dead + files.obsolete_bytes() + files.recycled_bytes();
+        let opened = writer
+            .catalog
+            .segments
+            .values()
+            .rev()
+            .map_while(|it| it.opened_at);
+        let recent = opened.take_while(|at| now.since(*at) < RECENT_SPAN).count() as u64;
         Some(SpaceReport {
             disk: files.space()?,
             low: files.low_space_bytes(),
-            reclaimable: ByteCount(dead + files.obsolete_bytes() + files.recycled_bytes()),
+            files: self.disk_usage().total(),
+            reclaimable: ByteCount(reclaimable),
             recent: ByteCount(recent * writer.settings.segment_bytes.0),
         })
     }

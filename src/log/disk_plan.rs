@@ -11,6 +11,7 @@ use thalweg_journal::SpaceReport;
 const MARGIN_SHARE: u64 = 100;
 /// The reserve and the writes in progress lower the mark to no less than this.
 const LOWERED_MARK_PERCENT_MIN: u64 = 60;
+const ESTIMATES: usize = 4;
 
 /// The state of one shard's disk.
 #[derive(Clone, Debug)]
@@ -34,6 +35,13 @@ pub struct DiskPlan {
     pub is_held: bool,
 }
 
+/// The state of a node's decisions.
+#[derive(Debug, Default)]
+pub struct DiskPlanner {
+    /// The last estimates of the bytes that the journals of each device can use, newest first.
+    capacities: BTreeMap<usize, [u64; ESTIMATES]>,
+}
+
 impl DiskReport {
     pub fn new(device: usize, space: SpaceReport, by_time: Arc<BytesByTime>) -> Self {
         Self {
@@ -44,34 +52,62 @@ impl DiskReport {
     }
 }
 
-impl DiskPlan {
-    /// Returns the plan that keeps all disks at `percent`, but no record younger than `min_ms` goes.
-    pub fn of<'a>(
+impl DiskPlanner {
+    /// Returns the plan that keeps all disks at `percent`, without records younger than `min_ms`.
+    pub fn plan<'a>(
+        &mut self,
         reports: impl Iterator<Item = &'a DiskReport>,
-        (percent, min_ms): (u64, i64),
+        settings: (u64, i64),
         now: WallMs,
-    ) -> Self {
+    ) -> DiskPlan {
         let mut devices: BTreeMap<usize, Vec<&DiskReport>> = BTreeMap::new();
         reports.for_each(|it| devices.entry(it.device).or_default().push(it));
-        let plans = (devices.values()).map(|shards| Self::of_device(shards, percent, min_ms, now));
-        plans.fold(Self::default(), |all, next| Self {
+        let plans = devices.into_iter().map(|(device, shards)| {
+            let free = self.free_bytes(device, &shards);
+            DiskPlan::of_device(&shards, free, settings, now)
+        });
+        plans.fold(DiskPlan::default(), |all, next| DiskPlan {
             cutoff: all.cutoff.max(next.cutoff),
             age_ms: all.age_ms.into_iter().chain(next.age_ms).min(),
             is_held: all.is_held || next.is_held,
         })
     }
 
-    fn of_device(shards: &[&DiskReport], percent: u64, min_ms: i64, now: WallMs) -> Self {
-        let sum = |of: fn(&SpaceReport) -> u64| shards.iter().map(|it| of(&it.space)).sum::<u64>();
-        let fullest = shards
-            .iter()
-            .map(|it| it.space)
-            .min_by_key(|it| it.disk.usable);
-        let fullest = fullest.expect("a device has a shard");
-        let above = |percent: u64| fullest.disk.total.0 / 100 * (100 - percent);
-        let needed = fullest.low.0 + sum(|it| it.recent.0);
+    /// Returns the bytes of a disk that are free, or will be without the deletion of a record.
+    ///
+    /// A query of free space is older than the sizes of the journals. The files that were deleted
+    /// in between seem to be another program's, and would cause a second deletion of their size. So
+    /// only the largest of the last few estimates of the journals' capacity counts.
+    fn free_bytes(&mut self, device: usize, shards: &[&DiskReport]) -> u64 {
+        let usable = shards.iter().map(|it| it.space.disk.usable.0).min();
+        let files = sum_of(shards, |it| it.files.0);
+        let capacity = usable.unwrap_or(0) + files;
+        let recent = self
+            .capacities
+            .entry(device)
+            .or_insert([capacity; ESTIMATES]);
+        recent.rotate_right(1);
+        recent[0] = capacity;
+        let capacity = recent.iter().max().unwrap_or(&capacity);
+        capacity - files + sum_of(shards, |it| it.reclaimable.0)
+    }
+}
+
+fn sum_of(shards: &[&DiskReport], of: fn(&SpaceReport) -> u64) -> u64 {
+    shards.iter().map(|it| of(&it.space)).sum()
+}
+
+impl DiskPlan {
+    fn of_device(
+        shards: &[&DiskReport],
+        free: u64,
+        (percent, min_ms): (u64, i64),
+        now: WallMs,
+    ) -> Self {
+        let SpaceReport { disk, low, .. } = shards[0].space;
+        let above = |percent: u64| disk.total.0 / 100 * (100 - percent);
+        let needed = low.0 + sum_of(shards, |it| it.recent.0);
         let wanted = above(percent).max(needed.min(above(LOWERED_MARK_PERCENT_MIN)));
-        let free = fullest.disk.usable.0 + sum(|it| it.reclaimable.0);
         let mut by_time = BytesByTime::new();
         for (time, bytes) in shards.iter().flat_map(|it| it.by_time.iter()) {
             *by_time.entry(*time).or_default() += bytes;
@@ -86,7 +122,7 @@ impl DiskPlan {
         let excess = wanted - free;
         let (mut cutoff, mut freed) = (None, 0);
         for (time, bytes) in by_time.range(..=WallMs(now.0.saturating_sub(min_ms))) {
-            if freed < excess + fullest.disk.total.0 / MARGIN_SHARE {
+            if freed < excess + disk.total.0 / MARGIN_SHARE {
                 (cutoff, freed) = (Some(*time), freed + bytes);
             }
         }
@@ -130,7 +166,7 @@ mod tests {
     }
 
     fn plan(reports: &[DiskReport], percent: u64) -> (Option<i64>, Option<i64>, bool) {
-        let plan = DiskPlan::of(reports.iter(), (percent, 70), NOW);
+        let plan = DiskPlanner::default().plan(reports.iter(), (percent, 70), NOW);
         (plan.cutoff.map(|it| it.0), plan.age_ms, plan.is_held)
     }
 
@@ -142,6 +178,20 @@ mod tests {
     #[test]
     fn dead_bytes_go_first() {
         assert_eq!(plan(&[report(0, 160, 40)], 80), (None, Some(100), false));
+    }
+
+    #[test]
+    fn files_that_were_deleted_since_the_query_cause_no_deletion() {
+        let (mut planner, mut report) = (DiskPlanner::default(), report(0, 150, 100));
+        let mut plan = |report: &DiskReport| planner.plan([report].into_iter(), (80, 70), NOW);
+        report.space.files = ByteCount(850);
+        assert_eq!(plan(&report).cutoff, None);
+
+        (report.space.files, report.space.reclaimable) = (ByteCount(750), ByteCount(0));
+
+        assert_eq!(plan(&report).cutoff, None);
+        // If the space does not come back, another program has taken it.
+        assert!((0..ESTIMATES).any(|_| plan(&report).cutoff.is_some()));
     }
 
     #[test]

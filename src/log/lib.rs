@@ -98,7 +98,7 @@ pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
 pub use decompression::stored_bytes_max;
 pub use describe::ProducerFacts;
-pub use disk_plan::{DiskPlan, DiskReport};
+pub use disk_plan::{DiskPlan, DiskPlanner, DiskReport};
 pub use disk_retention::{AgeSurvey, DiskLimits};
 pub use epochs::RELEASED_EPOCHS_MAX;
 pub use error::LogError;

@@ -488,6 +488,7 @@ impl Partition {
             OffsetSpec::LatestTiered if start? == self.local_start => Ok(none),
             OffsetSpec::LatestTiered => Ok(at(Offset(self.local_start.0 - 1))),
             OffsetSpec::EarliestPendingUpload if self.tier_id().is_none() => Ok(none),
+            OffsetSpec::EarliestPendingUpload if self.local_start >= end? => Ok(none),
             OffsetSpec::EarliestPendingUpload => Ok(at(self.local_start)),
             OffsetSpec::MaxTimestamp => search(None),
             OffsetSpec::Time(time) => search(Some(time)),

@@ -14,7 +14,7 @@ use crate::timers::Timer;
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
 use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, WallMs, is_planted};
 use thalweg_cluster::{Command, INTERNAL_TOPICS};
-use thalweg_log::{AgeSurvey, DiskPlan, DiskReport};
+use thalweg_log::{AgeSurvey, DiskPlan, DiskPlanner, DiskReport};
 
 const CHECK_INTERVAL: Span = Span::millis(500);
 /// A cutoff stays for this long after it was needed, so that a steady load does not withdraw it
@@ -46,6 +46,7 @@ pub struct DiskRetention {
     plan: DiskPlan,
     /// The last report of each shard, on shard 0.
     reports: BTreeMap<ShardId, DiskReport>,
+    planner: DiskPlanner,
     /// When a plan has last had a cutoff, on shard 0.
     needed_at: Option<Ticks>,
 }
@@ -143,7 +144,7 @@ impl Shard {
         );
         // Without all reports, the other shards' dead bytes would count as used.
         let settings = settings.filter(|_| state.reports.len() == self.config.shards.len());
-        let plan = settings.map(|it| DiskPlan::of(state.reports.values(), it, now));
+        let plan = settings.map(|it| state.planner.plan(state.reports.values(), it, now));
         let plan = plan.unwrap_or_default();
         if std::mem::replace(&mut state.plan, plan) != plan {
             (self.turn).broadcast(|| Message::Disk(Box::new(DiskMessage::Plan(plan))));
@@ -152,13 +153,19 @@ impl Shard {
             return;
         };
         let stored = image.disk_cutoffs().get(&node).copied();
-        state.needed_at = plan.cutoff.map(|_| ticks).or(state.needed_at);
         let is_kept = state
             .needed_at
             .is_some_and(|at| ticks.since(at) < CUTOFF_KEPT);
+        state.needed_at = plan.cutoff.map(|_| ticks).or(state.needed_at);
+        if let Some(cutoff) = plan.cutoff.filter(|_| !is_kept) {
+            thalweg_base::info!(
+                "a disk has reached log.retention.disk.percent: records older than {} s are \
+                 deleted, or moved if their topic is tiered",
+                now.0.saturating_sub(cutoff.0) / 1_000
+            );
+        }
         let cutoff = plan.cutoff.or(stored.filter(|_| is_kept));
         if cutoff != stored {
-            log_change(stored, cutoff, now);
             self.propose_detached([Command::SetDiskCutoff { node, cutoff }]);
         }
     }
@@ -206,16 +213,5 @@ impl Shard {
     pub(crate) fn disk_age_reading(&self) -> Option<Reading> {
         let age_ms = (self.disk_retention.plan.age_ms).filter(|_| self.id == ShardId::ZERO)?;
         Some(Reading::seconds(&AGE, Span::millis(age_ms.unsigned_abs())))
-    }
-}
-
-/// Logs the start of deletions. A steady load changes the cutoff all the time.
-fn log_change(stored: Option<WallMs>, cutoff: Option<WallMs>, now: WallMs) {
-    if let (None, Some(cutoff)) = (stored, cutoff) {
-        thalweg_base::info!(
-            "a disk has reached log.retention.disk.percent: records older than {} s are deleted, \
-             or moved if their topic is tiered",
-            now.0.saturating_sub(cutoff.0) / 1_000
-        );
     }
 }

@@ -15,7 +15,7 @@ pub const MIN_MS: &str = "log.retention.disk.min.ms";
 const SMALLEST: ByteCount = ByteCount::mib(16);
 const BATCH_BYTES: usize = 20_000;
 const PARTITIONS: i32 = 4;
-/// The batches that fill the smallest disk. They take 8 s.
+/// The batches that fill the smallest disk. They take 17 s.
 const BATCHES_PER_DISK: usize = SMALLEST.0 as usize / BATCH_BYTES;
 
 /// Starts nodes whose last has the smallest disk, and creates `TOPIC`.
@@ -48,7 +48,7 @@ fn write(world: &mut World, count: usize, time_of: fn(i64) -> i64) -> usize {
         let request = produce_of(TOPIC, place.1, -1, batch.build());
         let (leader, next) = (
             world.leader(place).unwrap(),
-            world.cluster.net.now() + Span::millis(10),
+            world.cluster.net.now() + Span::millis(20),
         );
         let code = outcome(&world.cluster.call(leader, &request, 9)).0;
         world.cluster.advance(next.since(world.cluster.net.now()));
@@ -107,7 +107,7 @@ fn ten_times_the_smallest_disk_is_written_and_protected_topics_lose_nothing() {
 
         let status = described(&mut world, nodes - 1, DISK_RETENTION).unwrap();
         assert!(
-            (4_000..7_000).contains(&status["age_ms"].as_i64().unwrap()),
+            (8_000..12_000).contains(&status["age_ms"].as_i64().unwrap()),
             "{status}"
         );
         assert_eq!(status["is_deleting"], true);

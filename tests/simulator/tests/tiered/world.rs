@@ -78,7 +78,7 @@ impl World {
     pub fn down(seed: u64, shards: &[u16]) -> Self {
         let mut cluster = Cluster::down_of(seed, shards);
         cluster.journal.segment_bytes = ByteCount::kib(256);
-        cluster.journal.reserve_bytes = ByteCount::kib(256);
+        cluster.journal.reserve_bytes = ByteCount::kib(5 * 256);
         cluster.journal.chunk_bytes = ByteCount::kib(64);
         // Objects then have 32 KiB, and remote readers have 64 KiB together.
         cluster.journal.cache_bytes = ByteCount::kib(512);
