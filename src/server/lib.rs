@@ -4,7 +4,7 @@
 //! and the audit log.
 //! Must not know: any flags but those of `serve`, how a result is printed, shard internals.
 //! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
-//! `admin`, `shard`, `client`, `schema`, `console`. Used by: `cli`.
+//! `admin`, `shard`, `store`, `client`, `schema`, `console`. Used by: `cli`.
 //!
 //! Each module uses only those that are listed before it. Start reading at `startup::run`.
 

@@ -3,7 +3,7 @@
 //!
 //! Knows: URLs, options and credentials of the providers, and what their errors mean.
 //! Must not know: what the keys and objects mean, when to retry.
-//! May use: `base`, `runtime`. Used by: `server`, `cli`.
+//! May use: `runtime`. Used by: `server`, `cli`.
 //!
 //! No message contains the value of an option. Start reading at `bucket`, then `client`.
 
@@ -12,6 +12,9 @@ mod causes;
 mod client;
 mod location;
 mod providers;
+
+// This dependency only selects a version: see the manifest of the workspace.
+use idna_adapter as _;
 
 pub use bucket::{Bucket, BucketConfig};
 pub use client::Store;

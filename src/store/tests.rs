@@ -280,7 +280,7 @@ fn incomplete_credentials_leave_the_bucket_without_a_client() {
 }
 
 #[test]
-fn the_metadata_service_is_asked_only_if_that_is_allowed() {
+fn the_metadata_service_gets_a_request_only_if_that_is_allowed() {
     let (endpoint, to_store) = serve("200 OK", String::new());
     let (service, to_service) = serve("403 Forbidden", String::new());
     let options = [

@@ -52,6 +52,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/server/security/sasl.rs", 1, "startup"),
     ("src/server/security/users.rs", 1, "startup"),
     ("src/server/security/warnings.rs", 1, "startup"),
+    ("src/store/providers.rs", 1, "startup"),
     ("src/tls/settings.rs", 1, "startup, `certificates`"),
 ];
 

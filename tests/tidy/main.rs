@@ -50,6 +50,7 @@ const MODULES: &[(&str, &str)] = &[
         "base wire access runtime framing journal log cluster replication peers groups txn shares \
          admin",
     ),
+    ("store", "runtime"),
     ("client", "base wire access tls"),
     ("mirror", "base wire access client"),
     ("load", "base wire client"),
@@ -61,12 +62,12 @@ const MODULES: &[(&str, &str)] = &[
     (
         "server",
         "base wire access tls runtime glommio journal log cluster admin shard client schema \
-         console",
+         console store",
     ),
     (
         "cli",
         "base wire access tls runtime journal log cluster groups admin shard server \
-         mirror client load schema console",
+         mirror client load schema console store tier",
     ),
 ];
 
@@ -89,7 +90,7 @@ const STD_WORDS: &[&str] = &[
     "Instant::now",
 ];
 const STD_MODULES: &[&str] = &[
-    "runtime", "glommio", "tls", "client", "load", "schema", "console", "server", "cli",
+    "runtime", "glommio", "tls", "client", "load", "schema", "console", "server", "cli", "store",
 ];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
