@@ -133,8 +133,11 @@ class Restores:
     def earlier_generation(self) -> None:
         names = (it.name for it in self.bucket.glob("*/1/*.log"))
         generation = min(int(name.split("-")[2]) for name in names)
-        self.restore("--to", "earlier", "--generation", generation)
+        self.restore("--to", "earlier", "--generation", generation, "--partitions", 3,
+                     "--replication-factor", 1, "--topic-config", "retention.bytes=1GiB")
         assert self.read("earlier") == self.without(1, range(10, 14))
+        assert "1073741824" in self.node.run("config", "describe", "--topic", "earlier")
+        self.node.run("produce", "earlier", "--partition", 2, stdin="new\n")
 
     def missing_object(self) -> None:
         """The aborted records before it stay hidden, although their marker is lost with it."""

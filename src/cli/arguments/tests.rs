@@ -124,6 +124,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         "secure init",
         "secure renew",
         "serve",
+        "tier list",
         "top",
     ];
     assert_eq!(without, offline.map(|name| format!("thalweg {name}")));
@@ -155,6 +156,10 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         }
         // Kafka sets no records aside; `tests/nodes/last_copy.py` runs these commands.
         if name.starts_with("cluster set-aside ") {
+            continue;
+        }
+        // Kafka has no mirror appends; `tests/nodes/tiered_commands.py` runs this command.
+        if name == "tier restore" {
             continue;
         }
         // Match a table row, or the arguments of a long-running command.

@@ -137,7 +137,7 @@ impl Appender<'_> {
 
     /// Writes markers at the `free` offsets for the open transactions that may have ended there.
     /// Otherwise the producer's next marker would decide on them. Aborts go first, since there is
-    /// room for each whose marker was there.
+    /// an offset for each whose marker was there.
     fn end_transactions(&mut self, free: Range<i64>) -> Result<(), Failure> {
         let open = self.open.values().copied();
         let mut ended =

@@ -203,7 +203,7 @@ impl Job<'_> {
         RetryPolicy::new(self.options.timeout)
             .run(|| admin.alter_configs(ConfigResource::Topic(topic), changes))?;
         let mut client = Client::new(context(&driver), Side::Target);
-        let mut ask_leaders = async || {
+        let mut check_leaders = async || {
             let routes = client.topology_of(&[topic]).await?.routes(topic)?;
             let leaders = BTreeMap::from_iter(routes.iter().map(|it| (&it.peer, it)));
             for (leader, route) in leaders {
@@ -217,7 +217,7 @@ impl Job<'_> {
             }
             Ok(())
         };
-        RetryPolicy::new(self.options.timeout).run(|| driver.block_on(ask_leaders()))
+        RetryPolicy::new(self.options.timeout).run(|| driver.block_on(check_leaders()))
     }
 
     fn report(&self, copied: &BTreeMap<u32, Progress>) -> Result<(), Failure> {
@@ -245,17 +245,18 @@ impl Job<'_> {
             }
             json.push(json!({ "partition": index, "start": start, "end": end, "missing": ranges }));
         }
-        if !self
-            .options
-            .configs
-            .iter()
-            .any(|it| it.0.starts_with("retention."))
-        {
+        let absent = (0..self.stored.partition_count()).filter(|it| !copied.contains_key(it));
+        let absent = Vec::from_iter(absent);
+        if !absent.is_empty() {
+            notes += &format!("\nThese partitions have no objects: {}.", some_of(&absent));
+        }
+        if !(self.options.configs.iter()).any(|it| it.0.starts_with("retention.")) {
             notes += "\nIt keeps its records until you set retention.ms or retention.bytes.";
         }
         let (name, id) = (self.name, self.stored.id);
         let text = format!("Restored {name} from {id}. It takes producers now.\n{table}{notes}");
-        let json = json!({ "topic": name, "id": id, "partitions": json });
+        let json =
+            json!({ "topic": name, "id": id, "partitions": json, "without_objects": absent });
         self.options.broker.print(text, json)
     }
 
