@@ -35,13 +35,16 @@ def check_threads(thalweg: str, folder: str) -> None:
     def count_threads(node: SingleNode) -> Counter[str]:
         return Counter(name for _, name, _ in node.threads() if not name.startswith("iou-"))
 
-    with SingleNode(thalweg, subfolder(folder, "untiered")) as node:
-        node.await_ready()
-        untiered = count_threads(node)
     options = ["--remote-log-storage-url", f"file://{folder}/threads"]
-    with SingleNode(thalweg, subfolder(folder, "tiered"), options) as node:
+    with (SingleNode(thalweg, subfolder(folder, "untiered")) as untiered,
+          SingleNode(thalweg, subfolder(folder, "tiered"), options) as node):
+        untiered.await_ready()
         node.await_ready()
-        tiered = count_threads(node)
+        # Some threads of the start end a moment later.
+        node.until("only the tiered node has the store's thread",
+                   lambda: count_threads(node) == count_threads(untiered) + Counter(["store"]),
+                   lambda: (count_threads(node), count_threads(untiered)))
+        assert "store" not in count_threads(untiered)
         node.run("topic", "create", "wide", "--partitions", 100, *overrides(
             {"remote.storage.enable": "true", "local.retention.ms": "1"}, "--config"))
         node.run("produce", "wide", "--key-separator", ":",
@@ -53,7 +56,6 @@ def check_threads(thalweg: str, folder: str) -> None:
         node.run("topic", "delete", "wide")
         node.until("the topic's directory is gone",
                    lambda: os.listdir(f"{folder}/threads") == ["identity"])
-    assert "store" not in untiered and list(tiered - untiered) == ["store"], (untiered, tiered)
 
 
 def check_settings(node: TieredCluster) -> None:
