@@ -89,7 +89,9 @@ class Load:
             "share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET))
         admin = AdminClient(self.settings)
         admin.incremental_alter_configs([resource])[resource].result()
-        settings = {**self.settings, "group.id": "shares", "max.poll.records": 100}
+        # A long wait at the leaders that have no records left would slow the end of the test.
+        settings = {**self.settings, "group.id": "shares", "max.poll.records": 100,
+                    "fetch.wait.max.ms": 50}
         with ShareConsumer(settings) as member:
             member.subscribe([TOPIC])
             self.follow(self.read["share group"], lambda: member.poll(0.2))
