@@ -106,6 +106,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.cluster",
     "thalweg.shard.coordinator",
     "thalweg.shard.coordinator.loader",
+    "thalweg.shard.disk_retention",
     "thalweg.shard.health",
     "thalweg.shard.listener_updates",
     "thalweg.shard.membership",
@@ -122,6 +123,9 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.start",
     "thalweg.shard.stop",
     "thalweg.shard.tick",
+    "thalweg.tier",
+    "thalweg.tier.locate",
+    "thalweg.tier.store",
     "thalweg.txn",
     "thalweg.txn.coordinator",
 ];

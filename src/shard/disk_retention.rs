@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::machine::Shard;
-use crate::message::Message;
+use crate::message::{DiskMessage, Message};
 use crate::timers::Timer;
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
 use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, WallMs, is_planted};
@@ -30,14 +30,6 @@ static AGE: Metric = Metric::gauge(
     "thalweg_retention_disk_age_seconds",
     "The age of the records that fit below log.retention.disk.percent.",
 );
-
-#[derive(Debug)]
-pub enum DiskMessage {
-    /// To shard 0.
-    Report(DiskReport),
-    /// From shard 0, since any shard may receive DescribeCluster.
-    Plan(DiskPlan),
-}
 
 #[derive(Debug, Default)]
 pub struct DiskRetention {

@@ -31,10 +31,8 @@ mod route;
 
 mod message;
 mod reservation;
-mod share_message;
 mod timers;
 mod turn;
-mod txn_message;
 
 mod config;
 

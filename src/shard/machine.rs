@@ -129,9 +129,7 @@ impl Machine for Shard {
             Event::Wake => {
                 self.lifecycle.driver_wake_at = None;
                 self.wake();
-                if self.replicas.tiering.wake_at().is_some() {
-                    self.continue_tiering(actions);
-                }
+                self.continue_tiering(actions);
             }
             Event::Stop => self.on_stop_signal(),
         }

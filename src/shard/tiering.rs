@@ -2,19 +2,11 @@
 //! that wait for it are in `partitions::tiered`.
 
 use crate::machine::Shard;
-use crate::message::Message;
+use crate::message::{Message, TierMessage};
 use thalweg_base::ShardId;
 use thalweg_cluster::Command;
 use thalweg_runtime::Actions;
-use thalweg_tier::{Completion, Context, Hold, Holds, Tiering};
-
-#[derive(Debug)]
-pub enum TierMessage {
-    /// The result of this shard's request to the object store.
-    Completed(Completion),
-    /// What now keeps the sender's records from moving to the object store.
-    Holds(Holds),
-}
+use thalweg_tier::{Context, Hold, Tiering};
 
 impl Shard {
     pub(super) fn on_tier_message(&mut self, from: ShardId, message: TierMessage) {
@@ -28,12 +20,15 @@ impl Shard {
     }
 
     /// Does the work of tiered storage that is due, and hands its requests to the driver.
-    #[inline(never)]
+    #[inline]
     pub(super) fn continue_tiering(&mut self, actions: &mut Actions<Message>) {
-        let wake_at = self.replicas.tiering.wake_at();
-        if wake_at.is_none_or(|at| at > self.turn.now.ticks) {
-            return;
+        if (self.replicas.tiering.wake_at()).is_some_and(|at| at <= self.turn.now.ticks) {
+            self.step_tiering(actions);
         }
+    }
+
+    #[inline(never)]
+    fn step_tiering(&mut self, actions: &mut Actions<Message>) {
         self.with_tiering(Tiering::step);
         match self.metadata.image().filter(|_| self.is_tiering_open()) {
             Some(metadata) => self.replicas.continue_tiered(metadata, &mut self.turn),

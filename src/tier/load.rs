@@ -109,8 +109,8 @@ impl Loaded {
         listing: &[(String, u64)],
     ) -> (Box<Self>, bool) {
         let parsed = listing.iter().filter_map(|it| Object::parse(&it.0, it.1));
-        let own = parsed.filter(|it| (it.0, it.1) == (leadership.id, partition));
-        let objects = Vec::from_iter(own.map(|it| it.2));
+        let matching = parsed.filter(|it| (it.0, it.1) == (leadership.id, partition));
+        let objects = Vec::from_iter(matching.map(|it| it.2));
         let listed = objects.iter().map(|it| it.rank().generation).max();
         let highest = listed.filter(|_| !is_planted("a new leader has the first generation"));
         let index = RemoteIndex::resolve(objects, local_start);

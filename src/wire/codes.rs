@@ -42,8 +42,8 @@ pub const METADATA_STALLED: i32 = 10_061;
 /// JSON object of descriptions by reason. It is sent only if the request has an empty such field.
 pub const CLEANUP_HOLDS: i32 = 10_062;
 
-/// A Thalweg tagged field in a DescribeCluster response: the node's `log.retention.disk.percent` and
-/// the age that fits, as JSON. It is sent if the key is set, and the request has an empty such field.
+/// A Thalweg tagged field in a DescribeCluster response: the node's `log.retention.disk.percent`
+/// and the age that fits, as JSON. It is sent if that key is set and the request has the field.
 pub const DISK_RETENTION: i32 = 10_063;
 
 /// An empty Thalweg tagged field in a DescribeCluster request: separate controllers are listed too.

@@ -41,6 +41,7 @@ const MODULES: &[(&str, &str)] = &[
     ("cluster", "base wire access runtime journal log"),
     ("replication", "base runtime journal log cluster"),
     ("peers", "base wire access runtime framing cluster"),
+    ("tier", "base wire runtime journal log cluster"),
     ("groups", "base"),
     ("txn", "base"),
     ("shares", "base"),
@@ -48,7 +49,7 @@ const MODULES: &[(&str, &str)] = &[
     (
         "shard",
         "base wire access runtime framing journal log cluster replication peers groups txn shares \
-         admin",
+         admin tier",
     ),
     ("store", "runtime"),
     ("client", "base wire access tls"),

@@ -69,6 +69,10 @@ const LAYERED: &[Layered] = &[
             ("reservation", ""),
             ("config", ""),
             ("connection", "config"),
+            (
+                "message",
+                "config connection peer_protocol metadata shard_moves",
+            ),
             ("peer_protocol", "message"),
             ("view", "config clients metadata cluster"),
             ("workarounds", "config connection message view machine"),

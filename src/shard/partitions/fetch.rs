@@ -60,10 +60,9 @@ impl ReplicaManager {
                     self.start_read(id, index, plan, batches_max, params.takes_stretches)
                 }
                 Err(LogError::Remote) if !params.is_journal_only => {
-                    turn.may_affect_storage = true;
-                    batches_max = batches_left;
+                    (turn.may_affect_storage, batches_max) = (true, batches_left);
                     let limits = FetchLimits::new(batches_max, params.takes_stretches);
-                    self.read_remote((id, index), &part, limits)
+                    self.read_remote(id, index, &part, limits)
                 }
                 Err(error) => ReadState::Done(Err(error)),
             };
@@ -77,11 +76,9 @@ impl ReplicaManager {
                 }
                 ReadState::Reading(part) => {
                     pending.missing += 1;
-                    // The read's size is not known yet, so charge its upper bound.
-                    let plan = part.plan;
-                    let (bytes, batches) = self.journal.size_from(plan.stream, plan.from.into());
-                    batches_left = batches_left.saturating_sub(batches.min(batches_max).max(1));
-                    (Ok(part), bytes.min(plan.bytes_max).0.max(1))
+                    let (bytes, batches) = self.size_max_of(&part.plan, batches_max);
+                    batches_left = batches_left.saturating_sub(batches);
+                    (Ok(part), bytes)
                 }
             };
             if let (Some(token), Ok(part)) = (watch, &result) {
@@ -92,15 +89,28 @@ impl ReplicaManager {
             pending.parts.push((part.place, result));
         }
         #[cfg(feature = "testing")]
-        {
-            self.fetch_counts.partitions += part_count;
-            self.fetch_counts.cached_bytes += found;
-        }
+        self.count_fetch(part_count, found);
         if params.is_journal_only {
             self.report_local_starts(&mut pending);
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         self.respond_or_await_reads(id, pending, turn);
+    }
+
+    /// Returns the most bytes and batches of a read whose size is not known yet.
+    #[inline]
+    fn size_max_of(&self, plan: &ReadPlan, batches_max: usize) -> (u64, usize) {
+        let (bytes, batches) = self.journal.size_from(plan.stream, plan.from.into());
+        (
+            bytes.min(plan.bytes_max).0.max(1),
+            batches.min(batches_max).max(1),
+        )
+    }
+
+    #[cfg(feature = "testing")]
+    fn count_fetch(&mut self, partitions: usize, cached_bytes: u64) {
+        self.fetch_counts.partitions += partitions;
+        self.fetch_counts.cached_bytes += cached_bytes;
     }
 
     /// Sends the results of a fetch, unless some of its reads wait for the disk.

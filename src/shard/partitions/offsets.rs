@@ -40,7 +40,8 @@ impl ReplicaManager {
     /// waits for the object store at most until `until`.
     pub(super) fn find_offset(
         &mut self,
-        (reply, until): (ReplyId, Ticks),
+        reply: ReplyId,
+        until: Ticks,
         part: &QueryPart,
         query: ListOffsetsQuery,
         out: &mut Outbox,

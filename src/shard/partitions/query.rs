@@ -86,7 +86,8 @@ impl ReplicaManager {
                     (self.acks).add_query_result(pending.reply, part.place, refused, false);
                 } else {
                     self.find_offset(
-                        (pending.reply, pending.until),
+                        pending.reply,
+                        pending.until,
                         &part,
                         request,
                         &mut turn.outbox,

@@ -82,7 +82,8 @@ impl ReplicaManager {
     #[cold]
     pub(super) fn read_remote(
         &mut self,
-        (id, index): (PendingFetchId, usize),
+        id: PendingFetchId,
+        index: usize,
         part: &FetchPart,
         limits: FetchLimits,
     ) -> ReadState {
@@ -229,7 +230,7 @@ impl ReplicaManager {
         let end = facts.map_or(Offset(0), |it| it.high_watermark);
         let before = before.unwrap_or(end);
         if (Offset(0)..=end).contains(&before) {
-            return self.await_deletion((reply, index), part.stream, before, until, out);
+            return self.await_deletion(reply, index, part.stream, before, until, out);
         }
         let start = self.partitions.log_start(part.stream);
         let start = start.map_or(Offset(-1), |it| it.reported());
@@ -240,7 +241,8 @@ impl ReplicaManager {
     /// Deletes the records below `end`, and then completes a part that its reply waits for.
     pub(super) fn await_deletion(
         &mut self,
-        (reply, index): (ReplyId, usize),
+        reply: ReplyId,
+        index: usize,
         stream: StreamId,
         end: Offset,
         until: Ticks,

@@ -126,7 +126,7 @@ impl<'r> OffsetReset<'r> {
         only: &[i32],
         current: &Offsets,
     ) -> Result<Offsets, Failure> {
-        // A group can skip to the end while the log start is unknown, as with a failed object store.
+        // A group can skip to the end while the log start is unknown, as when the store fails.
         let lowest = match self.to {
             ResetTo::Latest => LATEST,
             _ => EARLIEST,

@@ -140,7 +140,7 @@ impl Shard {
         else {
             return Ok(alteration);
         };
-        complete_tiering(command, (&self.config, &self.metadata), || {
+        complete_tiering(command, &self.config, &self.metadata, || {
             self.turn.new_topic_id()
         })?;
         match image.decide(command).map_err(|it| ApiError::from(&it)) {

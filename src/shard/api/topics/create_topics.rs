@@ -83,7 +83,7 @@ pub(in crate::api) fn create_topic_command(
     site.nodes = context.map_or(site.nodes, |it| it.listed.max(brokers) as u16);
     let command = creation(topic, id, site, context);
     let mut command = command.map_err(|error| ApiError::from(&error))?;
-    complete_tiering(&mut command, (view.config, view.metadata), || id)?;
+    complete_tiering(&mut command, view.config, view.metadata, || id)?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
     // The second client that creates a topic must get TOPIC_ALREADY_EXISTS from the controller.

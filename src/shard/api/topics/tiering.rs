@@ -15,7 +15,8 @@ const POLICY: &str = "cleanup.policy";
 /// INVALID_CONFIG if the broker has no store, or the local retention exceeds the total one.
 pub(in crate::api) fn complete_tiering(
     command: &mut Command,
-    (config, metadata): (&ShardConfig, &MetadataCopy),
+    config: &ShardConfig,
+    metadata: &MetadataCopy,
     random_id: impl FnOnce() -> Uuid,
 ) -> Result<(), ApiError> {
     let refused = |why: &str| ApiError::from(&ConfigError::Tiering { why: why.into() });

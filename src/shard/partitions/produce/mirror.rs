@@ -89,8 +89,15 @@ impl ReplicaManager {
             (self.acks).add(pending.reply, part.place, result, result.is_ok());
             let deletion = self.partitions.mirrored_deletion(part.stream, &part.append);
             if let Some(end) = deletion.filter(|_| result.is_ok()) {
-                let held = (pending.reply, self.acks.hold_last(pending.reply));
-                self.await_deletion(held, part.stream, end, pending.until, &mut turn.outbox);
+                let (reply, index) = (pending.reply, self.acks.hold_last(pending.reply));
+                self.await_deletion(
+                    reply,
+                    index,
+                    part.stream,
+                    end,
+                    pending.until,
+                    &mut turn.outbox,
+                );
             }
             pending.progress = None;
             pending.parts.pop_front();

@@ -164,9 +164,9 @@ fn a_deleted_topics_prefix_is_emptied_twice_and_no_other_is_touched() {
     world.write(FIRST, 3);
 
     world.until_moved(FIRST);
-    let own = world.objects(FIRST).len();
+    let count = world.objects(FIRST).len();
     world.until("the prefix is empty", |it| {
-        it.bucket.objects().len() == own + 2
+        it.bucket.objects().len() == count + 2
     });
     world.cluster.advance(Span::seconds(10));
     world.bucket.objects().insert(key.clone(), late);

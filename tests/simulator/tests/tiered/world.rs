@@ -326,12 +326,12 @@ impl World {
     pub fn objects(&mut self, (topic, partition): Place<'_>) -> Vec<(String, Object)> {
         let metadata = self.cluster.metadata(0).expect("node 0 runs");
         let objects = self.bucket.objects();
-        let own = objects.iter().filter_map(|(key, bytes)| {
+        let matching = objects.iter().filter_map(|(key, bytes)| {
             let (id, index, object) = Object::parse(key, bytes.len() as u64)?;
             let is_own = &*metadata.tiered_topic(id)?.name == topic;
             (is_own && index.cast_signed() == partition).then(|| (key.clone(), object))
         });
-        own.collect()
+        matching.collect()
     }
 
     pub fn data_objects(&mut self, place: Place<'_>) -> Vec<(String, DataObject)> {

@@ -6,8 +6,8 @@ use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 use thalweg_txn as txn;
 
-use super::message::PartIndex;
-use super::timers::Token;
+use crate::message::PartIndex;
+use crate::timers::Token;
 
 #[derive(Debug)]
 pub enum TxnMessage {

@@ -1,8 +1,15 @@
 //! Messages between the shards of one process.
 //!
+//! Knows: the data that shards exchange.
+//! Must not know: how any of it is handled.
+//! May use: the types of `config`, `connection`, `peer_protocol`, `metadata` and `shard_moves`.
+//!
 //! A request carries a token of its sender, and the reply repeats it. A shard sends the same
 //! messages to itself, except for clients' batches, which it appends at once. Messages of one
 //! sender arrive in order, so a connection's batches are appended to a partition in that order.
+
+mod shares;
+mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +22,7 @@ use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 pub use crate::peer_protocol::request::RelayMessage;
 pub use crate::shard_moves::protocol::ShardMoveMessage;
+use crate::timers::Token;
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks, WallMs};
@@ -22,21 +30,21 @@ use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid, deadline::Deadli
 use thalweg_groups::{GroupRequest, GroupResponse};
 use thalweg_journal::{Slice, StreamId};
 use thalweg_log::{
-    Aborted, Appended, CheckedAppend, Conversion, FetchParams, Isolation, LeaderEpoch, LogError,
-    Offset, OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
+    Aborted, Appended, CheckedAppend, Conversion, DiskPlan, DiskReport, FetchParams, Isolation,
+    LeaderEpoch, LogError, Offset, OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts,
+    ReadPlan, Worked,
 };
 use thalweg_peers::{LinkMessage, MigratingPeer};
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
+use thalweg_tier::{Completion, Holds};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{StrBytes, WireError};
 
-pub use super::share_message::{
+pub use shares::{
     AcquireError, AcquirePart, AcquireRequest, AcquiredPart, DeadLetterBatch, DeadLetterRecord,
     ShareMessage,
 };
-use super::tiering::TierMessage;
-use super::timers::Token;
-pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
+pub use transactions::{TransactionOf, TxnMessage, Verification};
 
 /// The index of a partition among all partitions of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -222,7 +230,23 @@ pub enum Message {
     /// A message of tiered storage.
     Tier(Box<TierMessage>),
     /// A message of retention by the size of the disk.
-    Disk(Box<crate::disk_retention::DiskMessage>),
+    Disk(Box<DiskMessage>),
+}
+
+#[derive(Debug)]
+pub enum TierMessage {
+    /// The result of this shard's request to the object store.
+    Completed(Completion),
+    /// What now keeps the sender's records from moving to the object store.
+    Holds(Holds),
+}
+
+#[derive(Debug)]
+pub enum DiskMessage {
+    /// To shard 0.
+    Report(DiskReport),
+    /// From shard 0, since any shard may receive DescribeCluster.
+    Plan(DiskPlan),
 }
 
 impl Message {
