@@ -17,10 +17,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import ShareConsumer, TopicPartition
+from confluent_kafka import KafkaException, ShareConsumer, TopicPartition
 from confluent_kafka.admin import ResourceType
 from console_node import ConsoleNode
-from harness import TIMEOUT_S
+from harness import TIMEOUT_S, wait_for
 from mirror_commands import Mirror
 from mirror_sides import Side, assert_same_batches, eventually, list_offset, local_start
 
@@ -204,7 +204,8 @@ class Comparison:
     def await_starts(self, starts: list[int]) -> None:
         def found() -> list[list[int]]:
             return list(map(self.side.starts, TOPICS))
-        self.node.until(f"both topics start at {starts}", lambda: found() == [starts] * 2, found)
+        wait_for(f"both topics start at {starts}", lambda: found() == [starts] * 2,
+                 retried=(KafkaException,), check=self.node.assert_alive, describe=found)
 
 
 def check_mirror(source: Comparison, target_node: ConsoleNode) -> None:

@@ -240,8 +240,10 @@ class Bench:
     def measure_moves_and_replay(self) -> None:
         with self.broker() as (broker, bucket):
             stored = self.fill(broker, 1_000)
-            broker.restart()
-            wait_for("the sorter", lambda: is_settled(broker), poll_s=0)
+            # The second restart empties the cache, which the sorter has filled.
+            for _ in range(2):
+                broker.restart()
+                wait_for("the sorter", lambda: is_settled(broker), poll_s=0)
             before = broker.disk_bytes()
             broker.move_all()
             wait_for("the cleaner", lambda: is_settled(broker), poll_s=0)

@@ -4,6 +4,8 @@
 step tiered_alike        ci        90 shared python 'clients, the console and the mirror cannot tell a tiered topic'
 step tiered_beside_kafka ci        70 shared python,java,mvn "config errors, offsets and objects agree with Kafka's"
 step tiered_move         rotating 150 alone  root,python,java,mvn 'a tiered Kafka topic moves onto a disk of a quarter of its size'
+step tiered_bench        rotating 130 alone  python3 'the measurement of tiered storage works, at its small size'
+step tiered_aims         long     400 last   python3,release 'tiered storage is measured against MinIO'
 
 TIERED_PLUGIN=$CACHE/tiered-storage-4.4.0
 
@@ -24,4 +26,13 @@ step_tiered_move() {
         77) skip 'needs a loop device' ;;
         *) log_ends "$SCRATCH"/*.log "$SCRATCH"/kafka/*.log; return 1 ;;
     esac
+}
+
+step_tiered_bench() { measure_tiering --small; }
+
+step_tiered_aims() { measure_tiering; }
+
+measure_tiering() { # options
+    install_minio && timeout -k 9 900 python3 -B tests/nodes/tiered_bench.py \
+        "$TARGET"/tests/{thalweg,loadgen} "$MINIO/bin/minio" "$SCRATCH" "$@"
 }
