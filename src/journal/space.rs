@@ -122,6 +122,11 @@ impl Journal {
         self.is_full() || self.writer.files.is_disk_full()
     }
 
+    /// Returns whether the reserve is near, as of the last free-space query.
+    pub fn is_space_low(&self) -> bool {
+        self.writer.files.is_space_low() || self.lacks_space_for_rewrites()
+    }
+
     /// Schedules a free-space query and a search for segments to clean. Call every few seconds.
     pub fn survey(&mut self) {
         self.cleaner.schedule_check();

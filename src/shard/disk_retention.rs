@@ -2,7 +2,8 @@
 //! node's cutoff in the metadata. Leaders apply the cutoffs in their confirmed retention.
 //!
 //! Producers can fill the rest of a small disk between two ticks, so this has a faster timer. It
-//! runs only while the key is set or a node has a cutoff.
+//! runs only while the key is set, a node has a cutoff, or a topic is tiered: its moves must not
+//! wait for a tick either when space is low.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::message::{DiskMessage, Message};
 use crate::timers::Timer;
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
 use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, WallMs, is_planted};
-use thalweg_cluster::{Command, INTERNAL_TOPICS};
+use thalweg_cluster::{Command, INTERNAL_TOPICS, Metadata};
 use thalweg_log::{AgeSurvey, DiskPlan, DiskPlanner, DiskReport};
 
 const CHECK_INTERVAL: Span = Span::millis(500);
@@ -46,8 +47,9 @@ pub struct DiskRetention {
 impl Shard {
     /// Starts the timer if it is needed. Call when the metadata has changed.
     pub(crate) fn watch_disk(&mut self) {
-        let has_cutoffs = (self.metadata.image()).is_some_and(|it| !it.disk_cutoffs().is_empty());
-        if !self.disk_retention.is_timer_set && (has_cutoffs || self.disk_percent().is_some()) {
+        let is_needed = |it: &Metadata| !it.disk_cutoffs().is_empty() || it.has_tiered_topics();
+        let is_needed = self.metadata.image().is_some_and(is_needed);
+        if !self.disk_retention.is_timer_set && (is_needed || self.disk_percent().is_some()) {
             self.disk_retention.is_timer_set = true;
             (self.turn.timers).set(self.turn.now.ticks + CHECK_INTERVAL, Timer::Disk);
         }
@@ -66,7 +68,9 @@ impl Shard {
         };
         let time = clock.read(self.turn.now);
         self.update_disk_limits();
-        if !self.replicas.partitions.disk_limits.cutoffs.is_empty() {
+        let must_move = self.replicas.journal.is_space_low()
+            && (self.metadata.image()).is_some_and(Metadata::has_tiered_topics);
+        if must_move || !self.replicas.partitions.disk_limits.cutoffs.is_empty() {
             self.retain_for_space(time);
         }
         if percent.is_some() {

@@ -91,7 +91,7 @@ impl Shard {
         self.replicas.check_compaction(time);
     }
 
-    /// Checks further partitions between two ticks, because a disk is above its mark.
+    /// Checks further partitions between two ticks, because a disk needs space.
     pub(super) fn retain_for_space(&mut self, time: RetentionTime) {
         self.check_retention(time, self.replicas.partitions.count().min(PER_TICK_MAX));
         self.retain_tiered();

@@ -16,6 +16,9 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 /// Local records expire in at most this many steps per `retention.ms`, since each costs a marker.
 const LOCAL_EXPIRIES_MAX: u64 = 10;
 
+/// The smallest object that is moved early because the disk is nearly full.
+const LOW_SPACE_OBJECT_BYTES: u64 = 1 << 20;
+
 /// The records of a partition that are past their local retention, and stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DueMove {
@@ -73,6 +76,12 @@ impl Tiering {
             false => past_end.min(check.stable_end),
         };
         let is_due = |end| end > partition.local_start && !check.config.tier.is_copy_disabled;
+        // Partitions that each wait for a full object could fill the disk together.
+        let (journal, due) = (&*context.journal, partition.local_start..until);
+        let is_forced = is_forced
+            || journal.lacks_space_for_rewrites()
+            || journal.is_space_low()
+                && local_bytes_in(journal, check.stream, due) >= LOW_SPACE_OBJECT_BYTES;
         partition.due = is_due(until).then_some(DueMove { until, is_forced });
         if !is_due(past_end.min(check.high_watermark)) {
             partition.held_since = None;

@@ -81,7 +81,7 @@ fn a_broker_without_a_bucket_refuses_tiered_topics() {
 #[test]
 fn a_topic_without_a_local_limit_keeps_one_hour_locally() {
     let mut world = World::down(3, &[1]);
-    world.cluster.broker_configs.truncate(1);
+    world.cluster.broker_configs.truncate(3);
     world.settle();
     world.create(TOPIC, 1, &TIERED[..1]);
     world.write(FIRST, 10);

@@ -26,7 +26,7 @@ fn start(seed: u64, nodes: usize, configs: &[(&str, &str)]) -> World {
             .rev()
             .map(|it| ByteCount(it * SMALLEST.0)),
     );
-    world.cluster.broker_configs.truncate(1);
+    world.cluster.broker_configs.truncate(3);
     world.settle();
     world.create(TOPIC, PARTITIONS, configs);
     world
@@ -186,6 +186,22 @@ fn a_tiered_topic_moves_its_records_instead() {
         world.read(FIRST, 0).len(),
         count.div_ceil(PARTITIONS as usize)
     );
+}
+
+#[test]
+fn tiered_partitions_that_wait_for_full_objects_do_not_fill_the_disk() {
+    let mut world = World::down(46, &[1]);
+    // Each partition could then keep 8 MiB beyond its limit.
+    world.cluster.journal.cache_bytes = ByteCount::mib(128);
+    world.capacities = vec![SMALLEST];
+    world.settle();
+    let configs = [TIERED[0], ("local.retention.bytes", "100000")];
+    world.create(TOPIC, PARTITIONS, &configs);
+
+    let count = 3 * BATCHES_PER_DISK;
+
+    assert_eq!(write(&mut world, count, |now| now), count);
+    assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
 }
 
 #[test]

@@ -84,6 +84,8 @@ impl World {
         cluster.journal.cache_bytes = ByteCount::kib(512);
         cluster.broker_configs = vec![
             ("remote.log.storage.system.enable", "true".into()),
+            ("journal.sort.enable", "true".into()),
+            ("journal.pack.enable", "true".into()),
             ("log.retention.check.interval.ms", "200".into()),
         ];
         let mut world = Self {
