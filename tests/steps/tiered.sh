@@ -4,6 +4,7 @@
 step tiered_commands   default  40 shared python3 "tiering's settings and threads; the stored objects are listed and restored"
 step tiered_faults     ci      150 alone  python 'three nodes and MinIO are killed under load, and lose nothing'
 step tiered_memory     ci       60 alone  root,python 'forty consumers read from MinIO through a broker in 256 MiB'
+step tiered_upgrade    ci       60 last   python3 'tiering waits for the upgrade of all nodes, and the last release then refuses them'
 step tiered_azurite    rotating 90 shared python3,npm "a node tiers to Azure's emulator"
 step tiered_gcs_client rotating 40 shared python3 'the client for gs:// works against MinIO'
 
@@ -22,6 +23,10 @@ step_tiered_memory() {
     try_tiered "$CACHE/venv/bin/python" memory "$MINIO/bin/minio" || status=$?
     [ "$status" != "$SKIP" ] || skip 'needs a memory cgroup' || return
     return "$status"
+}
+
+step_tiered_upgrade() {
+    step_build_released && try_tiered python3 upgrade "$RELEASED_BROKER"
 }
 
 step_tiered_azurite() {
