@@ -55,6 +55,7 @@ pub struct Journal {
     pub(super) lacks_space: bool,
     pub(super) space_wait: SpaceWait,
     pub(super) space_wait_max: Span,
+    pub(super) expects_trims: bool,
     /// The newest write group of this process that contains a truncation.
     last_truncation: Sequence,
 }
@@ -113,6 +114,7 @@ impl Journal {
             lacks_space: false,
             space_wait: SpaceWait::None,
             space_wait_max: WAIT_MAX,
+            expects_trims: false,
             last_truncation: Sequence(0),
         })
     }

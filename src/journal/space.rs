@@ -172,6 +172,12 @@ impl Journal {
         self.space_wait_max = wait_max;
     }
 
+    /// Sets whether the caller trims streams when space is short. Entries then get `Busy` for the
+    /// whole of that wait, even while there are no dead bytes.
+    pub fn expect_trims(&mut self, is_expected: bool) {
+        self.expects_trims = is_expected;
+    }
+
     /// Returns the error for an entry of `stream` that has found no space, and starts the wait.
     #[cold]
     pub(super) fn on_no_space(&mut self, stream: StreamId) -> JournalError {
@@ -201,7 +207,7 @@ impl Journal {
             return self.space_wait = SpaceWait::None;
         }
         let is_at_rest = !self.is_freeing_space() && !self.is_looking_for_space();
-        if now >= deadline || is_at_rest && was_surveyed {
+        if now >= deadline || is_at_rest && was_surveyed && !self.expects_trims {
             self.lacks_space = true;
             return self.space_wait = SpaceWait::Ended;
         }
@@ -209,7 +215,7 @@ impl Journal {
             deadline,
             is_surveyed: is_at_rest || was_surveyed && !self.is_freeing_space(),
         };
-        if is_at_rest {
+        if is_at_rest && !was_surveyed {
             self.cleaner.schedule_check();
             let exempt = &self.cleaner.exempt_segments;
             self.sorter.continue_survey(exempt, &mut self.writer);
@@ -222,8 +228,9 @@ impl Journal {
         match self.space_wait {
             SpaceWait::None => false,
             SpaceWait::Begun | SpaceWait::Ended => true,
-            SpaceWait::Reclaiming { .. } => {
-                !self.is_freeing_space() && !self.is_looking_for_space()
+            SpaceWait::Reclaiming { is_surveyed, .. } => {
+                let awaits_trims = is_surveyed && self.expects_trims;
+                !awaits_trims && !self.is_freeing_space() && !self.is_looking_for_space()
             }
         }
     }

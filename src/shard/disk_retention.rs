@@ -63,6 +63,9 @@ impl Shard {
         self.watch_disk();
         let percent = self.disk_percent();
         self.replicas.journal.set_disk_mark(percent);
+        // Producers that outrun this check wait for the deletion, instead of being refused.
+        let is_making_space = percent.is_some() && self.disk_hold().is_none();
+        self.replicas.journal.expect_trims(is_making_space);
         let Some(clock) = self.replicas.retention.clock else {
             return;
         };

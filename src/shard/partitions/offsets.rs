@@ -4,8 +4,8 @@
 //! scanned per turn.
 
 use crate::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
+use thalweg_base::Ticks;
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_base::{Ticks, is_planted};
 use thalweg_journal::{ReadDone, Slice, StreamId};
 use thalweg_log::{Isolation, LogError, Offset, OffsetFound, OffsetPlan, OffsetSpec, RecordSearch};
 
@@ -118,7 +118,7 @@ impl ReplicaManager {
         out: &mut Outbox,
     ) {
         // The journal skips the records that have moved to the object store during its search.
-        if self.is_remote_search(&query.search) && !is_planted("a search is not planned again") {
+        if self.is_remote_search(&query.search) {
             return self.search(query, out);
         }
         match done.result {

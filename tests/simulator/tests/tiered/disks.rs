@@ -123,6 +123,20 @@ fn ten_times_the_smallest_disk_is_written_and_protected_topics_lose_nothing() {
 }
 
 #[test]
+fn a_producer_that_fills_the_disk_between_two_checks_waits() {
+    let mut world = start(47, 1, &[]);
+    configure(&mut world, "80", "0");
+    world.cluster.advance(Span::seconds(1));
+    let value = padded("", 100_000);
+
+    for _ in 0..1_000 {
+        let batch = BatchBuilder::new().value(world.now_ms(), &value).build();
+        let response = world.cluster.call(0, &produce_of(TOPIC, 0, -1, batch), 9);
+        assert_eq!(outcome(&response).0, 0);
+    }
+}
+
+#[test]
 fn without_the_key_the_disk_fills() {
     let mut world = start(41, 1, &[]);
 

@@ -2,14 +2,11 @@
 //! have a script, which must pass without the bug.
 
 use super::run::Run;
-use super::world::{EARLIEST, FIRST, TIERED, TOPIC, World, delete_records_of, list_offsets_of};
+use super::world::{EARLIEST, FIRST, TIERED, TOPIC, World, delete_records_of};
 use super::{configs, failure, readers};
-use simulator::cluster::Reply;
+use thalweg_base::Span;
 use thalweg_base::plant::plant;
-use thalweg_base::random::Random;
-use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::sim::DiskFaults;
-use thalweg_wire::messages::ListOffsetsRequest;
 
 const SLOW: DiskFaults = DiskFaults {
     latency_max: Span::millis(500),
@@ -44,16 +41,11 @@ fn runs_on_small_disks_notice_planted_bugs() {
 
 #[test]
 fn scripts_notice_planted_bugs() {
-    let scripts: [(&str, fn(), &str); 10] = [
+    let scripts: [(&str, fn(), &str); 9] = [
         (
             "no first marker",
             records_are_deleted_before_tiering,
             "missing",
-        ),
-        (
-            "a search is not planned again",
-            trims_overtake_searches,
-            "skips",
         ),
         ("the lowest rank decides", offsets_are_reused, "abandoned"),
         (
@@ -105,7 +97,6 @@ fn the_scripts_pass_without_a_bug() {
     a_deposed_leader_lists_late();
     power_fails_after_a_deletion();
     records_are_deleted_before_tiering();
-    trims_overtake_searches();
 }
 
 fn records_are_deleted_before_tiering() {
@@ -122,53 +113,6 @@ fn records_are_deleted_before_tiering() {
         5,
         "deleted records count as missing"
     );
-}
-
-/// Searches wait for a slow disk, whose indexes are not cached, while their records move.
-fn trims_overtake_searches() {
-    let mut world = World::down(34, &[1]);
-    world.cluster.journal.index_cache_bytes = ByteCount(1);
-    world.settle();
-    world.create(TOPIC, 1, &TIERED[..2]);
-    let mut times = Vec::new();
-    for _ in 0..1_500 {
-        world.cluster.advance(Span::millis(1));
-        times.push(world.now_ms());
-        world.write(FIRST, 1);
-    }
-    world.restart();
-    world.alter(TOPIC, &TIERED);
-    world.cluster.set_faults(0, 0, SLOW);
-    let (mut searches, mut random) = (Vec::new(), Random::with_seed(34));
-
-    world.until("all records have moved", |world| {
-        let next = world
-            .data_objects(FIRST)
-            .last()
-            .map_or(0, |it| it.1.end.0 as usize);
-        for offset in [150, 1_000]
-            .map(|span| next + random.below(span) as usize)
-            .into_iter()
-            .filter(|it| *it < times.len())
-        {
-            let request = list_offsets_of(FIRST, times[offset]);
-            searches.push((offset, world.cluster.send_request(0, &request, 9).unwrap()));
-        }
-        searches.retain(|(offset, sent)| {
-            let Reply::Received(response) = world.cluster.reply::<ListOffsetsRequest>(*sent) else {
-                return true;
-            };
-            let found = &response.topics[0].partitions[0];
-            assert_eq!(
-                (found.error_code, found.offset),
-                (0, *offset as i64),
-                "a search skips"
-            );
-            world.cluster.disconnect(sent.end);
-            false
-        });
-        next == times.len() && searches.is_empty()
-    });
 }
 
 /// All nodes return to a backup, and so to a leader epoch below that of the abandoned objects.

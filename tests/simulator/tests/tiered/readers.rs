@@ -9,6 +9,7 @@ use simulator::broker::{fetch_of, produce_of, text, values_in};
 use simulator::clients::copied::{MIRRORING, append_of, marker, outcome, plain, transactional};
 use simulator::clients::requests::offset_commit;
 use thalweg_base::{ShardId, Span};
+use thalweg_runtime::sim::DiskFaults;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::mirror::MirrorAppend;
@@ -292,4 +293,32 @@ fn readers_that_exceed_the_memory_all_advance() {
         "{}",
         world.now_ms() - start
     );
+}
+
+#[test]
+fn searches_that_trims_overtake_find_their_records() {
+    let mut world = World::start(28, 1);
+    world.create(TOPIC, 1, &TIERED[..2]);
+    let mut times = Vec::new();
+    for _ in 0..900 {
+        world.cluster.advance(Span::millis(1));
+        times.push(world.now_ms());
+        world.write(FIRST, 1);
+    }
+    world.restart();
+    let slow = DiskFaults {
+        latency_max: Span::millis(500),
+        ..DiskFaults::NONE
+    };
+    world.cluster.set_faults(0, 0, slow);
+    world.set_all_store_faults(|it| it.latency.1 = Span::seconds(6));
+
+    world.alter(TOPIC, &TIERED);
+
+    world.until("all records have moved", |world| {
+        let next = world.offset(FIRST, EARLIEST_LOCAL);
+        let time = times.get(next as usize);
+        assert_eq!(time.map_or(next, |time| world.offset(FIRST, *time)), next);
+        time.is_none()
+    });
 }
