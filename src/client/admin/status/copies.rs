@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Node, Status, disks, holds};
+use super::{Node, Status, disk_retention, disks, holds};
 use crate::{Client, Connector, NodeNumbers};
 use thalweg_base::roles::Role;
 
@@ -36,12 +36,15 @@ impl Status {
         let nodes = self.uncounted().map(|it| (it.address.clone(), it.id));
         let query = |mut client| {
             let client = &mut client;
-            Some((count(client)?, holds::query(client), disks::query(client)))
+            let (count, holds) = (count(client)?, holds::query(client));
+            let retention = disk_retention::query(client);
+            Some((count, holds, retention, disks::query(client)))
         };
-        for (id, (count, holds, disks)) in connector.query_each(nodes, TIMEOUT, query) {
+        for (id, (count, holds, retention, disks)) in connector.query_each(nodes, TIMEOUT, query) {
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.copies = Some(count);
                 node.holds = holds;
+                node.disk_retention = retention;
                 node.apply_disk_report(disks);
             }
         }

@@ -2,6 +2,7 @@
 //! which nodes are safe to stop.
 
 mod copies;
+mod disk_retention;
 mod disks;
 mod health;
 mod holds;
@@ -56,6 +57,7 @@ impl Admin {
         {
             node.copies = copies::count(&mut client);
             node.holds = holds::query(&mut client);
+            node.disk_retention = disk_retention::query(&mut client);
             node.apply_disk_report(disks::query(&mut client));
         }
         Ok(status)
@@ -130,6 +132,8 @@ struct Node {
     is_disk_full: bool,
     /// What fills the node's disks, if it has answered.
     disk_use: Option<DiskUse>,
+    /// The node's mark for retention by the size of the disk, if it has one and has answered.
+    disk_retention: Option<disk_retention::DiskRetention>,
     /// Whether the node is an observer of the metadata quorum, not a voter.
     is_observer: bool,
     /// Whether an operator has removed the node's vote, so that it is not promoted.
@@ -166,6 +170,7 @@ impl Node {
             "has_disk_trouble": self.is_storage_offline,
             "is_disk_full": self.is_disk_full,
             "disk_use": self.disk_use,
+            "disk_retention": self.disk_retention,
             "has_vote": !self.is_observer,
             "is_empty": self.is_empty,
             "is_cordoned": self.is_cordoned,
@@ -517,6 +522,7 @@ impl std::fmt::Display for Status {
         }
         writeln!(f, "{table}")?;
         self.write_disk_use(f)?;
+        self.write_disk_retention(f)?;
         self.write_quorum(f)?;
         let (partitions, lacking, below) = (self.partitions, self.degraded(), self.under_min_isr);
         match (lacking, below) {
