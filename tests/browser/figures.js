@@ -53,6 +53,7 @@ module.exports = {
         await tab.shows(address, card(`Node ${nodeOf(id)}`));
         await tab.shows(/May stop\s+Up[^]*Shard 1[^]*free/, card(`Node ${nodeOf(id)}`));
         await tab.shows(/Batches\s+\d[^]*Spare files\s+\d/, card(`Node ${nodeOf(id)}`));
+        await tab.shows(/Age that fits\s+–/, card(`Node ${nodeOf(id)}`));
       }
     };
     await Promise.all(tabs.map(check));

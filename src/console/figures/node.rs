@@ -28,6 +28,9 @@ pub(super) struct NodeFigures {
     pub disks: Vec<Disk>,
     /// `None` in the summary of a release that does not report it.
     pub disk_use: Option<DiskUse>,
+    /// The age of the records that fit below `log.retention.disk.percent`, if that is set and the
+    /// node knows the age.
+    pub retention_disk_age_seconds: Option<f64>,
     pub links: Vec<Link>,
     pub latencies: Histograms,
     /// The next three lists are in the form that the API has.
@@ -92,6 +95,7 @@ impl NodeSampler {
         let shards = shards
             .iter()
             .map(|(id, it)| self.sample_shard(*id, it, now));
+        let ages = all.of("thalweg_retention_disk_age_seconds", "");
         let links = links(&all);
         // A single node has no cluster metrics, and leads all of its partitions.
         let led = match links.is_empty() {
@@ -109,6 +113,7 @@ impl NodeSampler {
                 let shards = all.of(DiskUse::METRIC, kind);
                 shards.map(|bytes| bytes as u64).reduce(u64::saturating_add)
             }),
+            retention_disk_age_seconds: ages.reduce(f64::min),
             links,
             latencies: self.window.advance(histograms(&all, stages)),
             certificates: certificates.collect(),

@@ -90,6 +90,7 @@ fn nodes(cluster: &Cluster) -> Value {
         let figures = &state.figures;
         // Other nodes may have taken over a silent node's partitions, and count them too.
         let if_current = |count: u64| (!state.is_silent()).then_some(count);
+        let disk_age = figures.retention_disk_age_seconds;
         let row = json!({
             "node": node,
             "is_local": *node == cluster.local,
@@ -105,6 +106,7 @@ fn nodes(cluster: &Cluster) -> Value {
             "shards": figures.shards,
             "disks": figures.disks,
             "disk_use": figures.disk_use.filter(|_| !state.is_silent()),
+            "retention_disk_age_seconds": disk_age.filter(|_| !state.is_silent()),
             "links": figures.links,
         });
         with_rates(row, &figures.topics)

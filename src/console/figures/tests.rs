@@ -13,6 +13,7 @@ use super::summary::SUMMARY_BYTES_MAX;
 use super::*;
 
 static PEER_UP: Metric = Metric::gauge("thalweg_peer_up", "");
+static DISK_AGE: Metric = Metric::gauge("thalweg_retention_disk_age_seconds", "");
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -70,8 +71,10 @@ impl World {
             let up = |peer: &NodeId| {
                 Reading::whole(&PEER_UP, 1).of("node", peer.broker_id().to_string())
             };
+            // Only the second node has retention by the size of its disk.
+            let age = (index == 1).then(|| Reading::seconds(&DISK_AGE, Span::seconds(7_200)));
             let sample = Sample {
-                shards: vec![(ShardId(0), peers.map(up).collect())],
+                shards: vec![(ShardId(0), peers.map(up).chain(age).collect())],
                 is_ready: true,
                 ticks: self.ticks(),
                 wall: self.wall(),
@@ -241,6 +244,21 @@ fn a_silent_node_is_marked_and_its_groups_have_no_lag_until_another_node_reports
 
     assert_eq!(group_at(&mut world)["lag_records"], "3");
     assert_eq!(world.get(0, "groups")["total"], 2);
+}
+
+#[test]
+fn the_age_that_fits_is_unknown_for_a_node_that_reports_none_or_is_silent() {
+    let mut world = busy_world();
+    let ages = |world: &mut World| {
+        let nodes = world.get(0, "nodes");
+        [0, 1].map(|index| nodes["rows"][index]["retention_disk_age_seconds"].as_f64())
+    };
+
+    let reported = ages(&mut world);
+    (0..5).for_each(|_| world.step(|sender| sender != 1));
+
+    assert_eq!(reported, [None, Some(7_200.0)]);
+    assert_eq!(ages(&mut world), [None, None]);
 }
 
 #[test]

@@ -24,6 +24,11 @@ export const MEANINGS = new Map([
   ["Index", "The disk space that locates the batches, and the state of their producers."],
   ["Dead bytes", "Deleted batches and padding, in files that are not reclaimed yet."],
   ["Spare files", "Disk space that is allocated for later writes."],
+  [
+    "Age that fits",
+    "Older records are deleted to keep the disk below log.retention.disk.percent. It is unknown " +
+      "without that key, and while the node has no records that may be deleted.",
+  ],
   ["Stored", "The bytes of all replicas, without those in an object store."],
   ["Remote", "The bytes in the object store. They are unknown until each leader has listed them."],
   [

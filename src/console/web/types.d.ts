@@ -60,6 +60,7 @@ interface NodeRow extends Rates {
   shards: { shard: number; load: Figure; partitions: Figure; connections: Figure }[];
   disks: { path: string; free_bytes: number; size_bytes: number }[];
   disk_use: Record<`${"batches" | "index" | "dead" | "spare"}_bytes`, number> | null;
+  retention_disk_age_seconds: Figure;
   links: PeerLink[];
 }
 

@@ -205,6 +205,7 @@ function nodeFigures(it, status) {
     ["Index", bytes(it.disk_use?.index_bytes)],
     ["Dead bytes", bytes(it.disk_use?.dead_bytes)],
     ["Spare files", bytes(it.disk_use?.spare_bytes)],
+    ["Age that fits", duration(it.retention_disk_age_seconds)],
   ];
   /** @param {string} label @param {number} share @param {string} text @param {string} title */
   const gauge = (label, share, text, title) =>
