@@ -39,6 +39,7 @@ TURNS = 'thalweg_turn_seconds_bucket{le="%s"}'
 LAG = 'thalweg_group_lag_seconds{group="g",topic="t"}'
 STALLED = 'thalweg_group_status{group="g",status="stalled"}'
 HELD = 'thalweg_cleanup_held{reason="%s"}'
+DISK_AGE = "thalweg_retention_disk_age_seconds"
 #: Each node's series. Where an alert has a limit, they are close to it.
 HEALTHY: dict[str, float | Rate] = {
     "up": 1,
@@ -55,6 +56,7 @@ HEALTHY: dict[str, float | Rate] = {
     FETCH % "0.5": Rate(0), FETCH % "1": Rate(100), FETCH % "+Inf": Rate(100),
     **{TURNS % bound: Rate(100) for bound in ("0.01", "0.025", "+Inf")},
     LAG: 290,
+    DISK_AGE: 400,
     'thalweg_group_status{group="g",status="ok"}': 1,
     "thalweg_oldest_transaction_seconds": 290,
     "thalweg_active_controller": 0,
@@ -83,6 +85,7 @@ FAULTS: list[tuple[str, Fault]] = [
     ("EventLoopSlow", Fault(5, {TURNS % "0.01": Rate(50)})),
     ("GroupLagging", Fault(5, {LAG: 310})),
     ("GroupLagging", Fault(5, {'thalweg_group_lag_seconds{overflow="true"}': 310})),
+    ("GroupNearDiskRetention", Fault(1, {DISK_AGE: 360})),
     ("GroupStalled", Fault(5, {STALLED: 1})),
     ("GroupStalled", Fault(5, {'thalweg_group_status{overflow="true",status="stalled"}': 2})),
     ("TransactionOpen", Fault(1, {"thalweg_oldest_transaction_seconds": 310})),

@@ -41,6 +41,7 @@ SPACING_S = 20
 #: Where the consumer stops in each partition. The oldest record that it leaves is 10 minutes old.
 COMMITS = [45, 20, 50, 33, 50, 21]
 LAG_ERROR_MAX_S = 6
+DISK_MARK = "log.retention.disk.percent"
 #: How long a starved node is stopped at a time: longer than a turn of its event loop may take.
 STOP_S = 0.03
 #: How long a slow follower is stopped: longer than a Produce may take.
@@ -245,6 +246,18 @@ def check_stopped_consumer(nodes: Nodes, prometheus: Prometheus, first_s: float)
     # The timestamp is that of the scrape, so the time of the query does not matter.
     error = f"abs({series} - (timestamp({series}) - {oldest_s}))"
     prometheus.await_values(f"{error} <= bool {LAG_ERROR_MAX_S}", 1)
+
+
+def check_lag_near_disk_retention(nodes: Nodes, prometheus: Prometheus) -> None:
+    """With a mark that the disks are above, the age that fits is the minimum of ten minutes. That
+    is the lag of the stopped consumer."""
+    assert "GroupNearDiskRetention" not in prometheus.firing()
+
+    nodes.run(f"config set --all-brokers {DISK_MARK}=1")
+
+    assert "billing" in prometheus.await_alerts("GroupNearDiskRetention")["GroupNearDiskRetention"]
+    nodes.run(f"config unset --all-brokers {DISK_MARK}")
+    prometheus.await_values("thalweg_retention_disk_age_seconds")
 
 
 def check_stalled_consumer(nodes: Nodes, prometheus: Prometheus) -> None:
@@ -498,6 +511,7 @@ def main(thalweg: str, folder: str) -> None:
         nodes.run(f"topic create unreplicated --partitions {PARTITIONS} --replication-factor 1")
         nodes.run(f"topic create local --partitions {PARTITIONS} --replication-factor 1")
         nodes.run(f"topic create paired --partitions {PARTITIONS} --replication-factor 2")
+        nodes.run(f"config set --all-brokers {DISK_MARK}=99")
         first_s = produce(nodes)
         consume(nodes, [RECORDS] * PARTITIONS)
         await_equal("Prometheus is ready", prometheus.is_ready, True)
@@ -514,6 +528,7 @@ def main(thalweg: str, folder: str) -> None:
         prometheus.await_silence()
 
         check_stopped_consumer(nodes, prometheus, first_s)
+        check_lag_near_disk_retention(nodes, prometheus)
         check_open_transaction(nodes, prometheus)
         check_security_alerts(nodes, prometheus)
         if os.environ.get("THALWEG_LONG"):

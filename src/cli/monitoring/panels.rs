@@ -146,7 +146,18 @@ fn latency_and_lag() -> Vec<Panel> {
             top("sum", "group, topic", records),
         )
         .about("Uncommitted records by group and topic, for the 20 largest."),
+        age_that_fits(),
     ]
+}
+
+fn age_that_fits() -> Panel {
+    let ages = per_node("min", gauge("thalweg_retention_disk_age_seconds", NODE));
+    let lag = gauge("thalweg_group_lag_seconds", &[GROUP, TOPIC].concat());
+    let lag = ("largest lag".to_owned(), format!("max({lag})"));
+    several("Age that fits on disk", "s", vec![ages, lag]).about(
+        "Nodes with log.retention.disk.percent delete older records. A group whose lag reaches \
+         that age loses records.",
+    )
 }
 
 fn topics() -> Vec<Panel> {

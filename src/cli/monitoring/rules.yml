@@ -86,6 +86,20 @@ groups:
             Group {{ or $labels.group "(overflow)" }} is {{ $value | humanizeDuration }} behind in
             topic {{ or $labels.topic "(overflow)" }}.
           description: "`thalweg group describe` shows its members and the lag of each partition."
+      - alert: ThalwegGroupNearDiskRetention
+        expr: >-
+          max by (job, group, topic) (thalweg_group_lag_seconds) / on (job) group_left ()
+          min by (job) (thalweg_retention_disk_age_seconds) > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The lag of group {{ or $labels.group "(overflow)" }} in topic
+            {{ or $labels.topic "(overflow)" }} is {{ $value | humanizePercentage }} of the age that
+            fits on the disks.
+          description: >-
+            At 100 %, log.retention.disk.percent deletes unread records, unless it spares the topic.
+            Speed up the consumers, or add space. `thalweg cluster status` shows each node's age.
       - alert: ThalwegGroupStalled
         expr: max by (job, group) (thalweg_group_status{status="stalled"}) > 0
         for: 5m
