@@ -15,6 +15,7 @@ step memory_replay    rotating  60 alone  root,python 'forty consumers replay sc
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
 step many_shards      rotating  60 alone  python3 'with 1, 8 and 32 cores, sends are zero-copy and a busy shard borrows cache'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
+step disk_retention   ci        85 alone  root,python3 'small volumes are overwritten ten times, and refuse no write'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released   ci       300 idle   root 'the broker of the last release is built'
@@ -137,9 +138,13 @@ step_many_shards() {
         { log_ends "$SCRATCH"/*/*.log; return 1; }
 }
 
-step_small_volume() {
+step_small_volume() { on_loop_volumes small_volume; }
+
+step_disk_retention() { on_loop_volumes disk_retention; }
+
+on_loop_volumes() { # the script
     local status=0
-    timeout -k 9 400 unshare --mount python3 -B tests/nodes/small_volume.py \
+    timeout -k 9 400 unshare --mount python3 -B "tests/nodes/$1.py" \
         "$TARGET/tests/thalweg" "$SCRATCH" || status=$?
     case $status in
         0) ;;
