@@ -60,6 +60,8 @@ OURS_ONLY = {
         "journal.pack.enable": OWN,
         "journal.sort.delay.ms": OWN,
         "journal.sort.enable": OWN,
+        "log.retention.disk.min.ms": OWN,
+        "log.retention.disk.percent": OWN,
         "log.scrub.interval.ms": OWN,
         "log.scrub.max.bytes.per.second": OWN,
         "metrics": OWN,
