@@ -29,8 +29,9 @@ MIB = 1 << 20
 MARK, MINIMUM = "log.retention.disk.percent", "log.retention.disk.min.ms"
 AGE = "thalweg_retention_disk_age_seconds"
 SMALLEST_BYTES, TIMES = 512 * MIB, 10
-#: This rate would fill the space above the mark of the smallest volume in less than two seconds.
-BYTES_PER_S = 80 * MIB
+#: This rate would fill the space between the mark and the reserve of the smallest volume in two
+#: seconds. A node needs about one to delete records.
+BYTES_PER_S = 64 * MIB
 TOPIC, PARTITIONS, RECORD_BYTES, IN_FLIGHT = "metrics", 8, 16 << 10, 32
 ROUND_BYTES = PARTITIONS * RECORD_BYTES * IN_FLIGHT
 SPARED = {"compacted": "cleanup.policy=compact", "both": "cleanup.policy=compact,delete",

@@ -15,7 +15,7 @@ step memory_replay    rotating  60 alone  root,python 'forty consumers replay sc
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
 step many_shards      rotating  60 alone  python3 'with 1, 8 and 32 cores, sends are zero-copy and a busy shard borrows cache'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
-step disk_retention   ci        85 alone  root,python3 'small volumes are overwritten ten times, and refuse no write'
+step disk_retention   ci        95 alone  root,python3 'small volumes are overwritten ten times, and refuse no write'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released   ci       300 idle   root 'the broker of the last release is built'
