@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::disk_retention::BytesByTime;
+use super::disk_retention::RecordAges;
 use thalweg_base::WallMs;
 use thalweg_journal::SpaceReport;
 
@@ -20,7 +20,7 @@ pub struct DiskReport {
     /// The same number for all shards of a data directory.
     pub device: usize,
     pub space: SpaceReport,
-    pub by_time: Arc<BytesByTime>,
+    pub ages: Arc<RecordAges>,
 }
 
 /// What follows for a node.
@@ -43,11 +43,11 @@ pub struct DiskPlanner {
 }
 
 impl DiskReport {
-    pub fn new(device: usize, space: SpaceReport, by_time: Arc<BytesByTime>) -> Self {
+    pub fn new(device: usize, space: SpaceReport, ages: Arc<RecordAges>) -> Self {
         Self {
             device,
             space,
-            by_time,
+            ages,
         }
     }
 }
@@ -108,20 +108,18 @@ impl DiskPlan {
         let above = |percent: u64| disk.total.0 / 100 * (100 - percent);
         let needed = low.0 + sum_of(shards, |it| it.recent.0);
         let wanted = above(percent).max(needed.min(above(LOWERED_MARK_PERCENT_MIN)));
-        let mut by_time = BytesByTime::new();
-        for (time, bytes) in shards.iter().flat_map(|it| it.by_time.iter()) {
-            *by_time.entry(*time).or_default() += bytes;
-        }
+        let mut ages = RecordAges::default();
+        shards.iter().for_each(|it| ages.add(&it.ages));
         let age_of = |time: WallMs| now.0.saturating_sub(time.0).max(min_ms);
         if free >= wanted {
             return Self {
-                age_ms: extrapolated_age(&by_time, free - wanted, now).map(|it| it.max(min_ms)),
+                age_ms: extrapolated_age(&ages, free - wanted, now).map(|it| it.max(min_ms)),
                 ..Self::default()
             };
         }
         let excess = wanted - free;
         let (mut cutoff, mut freed) = (None, 0);
-        for (time, bytes) in by_time.range(..=WallMs(now.0.saturating_sub(min_ms))) {
+        for (time, bytes) in ages.by_time.range(..=WallMs(now.0.saturating_sub(min_ms))) {
             if freed < excess + disk.total.0 / MARGIN_SHARE {
                 (cutoff, freed) = (Some(*time), freed + bytes);
             }
@@ -129,7 +127,9 @@ impl DiskPlan {
         let is_held = freed < excess;
         Self {
             cutoff,
-            age_ms: (!by_time.is_empty())
+            age_ms: ages
+                .oldest
+                .is_some()
                 .then(|| cutoff.filter(|_| !is_held).map_or(min_ms, age_of)),
             is_held,
         }
@@ -138,9 +138,9 @@ impl DiskPlan {
 
 /// Returns the age that the oldest record will have once `free` more bytes have been written, at
 /// the mean rate so far.
-fn extrapolated_age(by_time: &BytesByTime, free: u64, now: WallMs) -> Option<i64> {
-    let age = now.0.saturating_sub(by_time.first_key_value()?.0.0).max(0);
-    let stored = u128::from(by_time.values().sum::<u64>());
+fn extrapolated_age(ages: &RecordAges, free: u64, now: WallMs) -> Option<i64> {
+    let age = now.0.saturating_sub(ages.oldest?.0).max(0);
+    let stored = u128::from(ages.bytes);
     let age = (u128::from(age.unsigned_abs()) * (stored + u128::from(free))).checked_div(stored)?;
     // Nothing is kept for a century, and a metric has nanoseconds.
     Some(age.min(100 * 365 * 86_400_000) as i64)
@@ -161,8 +161,12 @@ mod tests {
             total: ByteCount(1_000),
         });
         (space.low, space.reclaimable) = (ByteCount(50), ByteCount(reclaimable));
-        let by_time = (0..100).map(|time| (WallMs(time), 5));
-        DiskReport::new(device, space, Arc::new(by_time.collect()))
+        let ages = RecordAges {
+            by_time: (0..100).map(|time| (WallMs(time), 5)).collect(),
+            bytes: 500,
+            oldest: Some(WallMs(0)),
+        };
+        DiskReport::new(device, space, Arc::new(ages))
     }
 
     fn plan(reports: &[DiskReport], percent: u64) -> (Option<i64>, Option<i64>, bool) {

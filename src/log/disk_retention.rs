@@ -20,8 +20,15 @@ const SURVEY_STEP_MAX: usize = 16 << 10;
 /// Timestamps are rounded up by at most 1/64 of their age, which bounds the size of a survey.
 const PRECISION_BITS: u32 = 6;
 
-/// The bytes that may go once a cutoff has reached each time.
-pub type BytesByTime = BTreeMap<WallMs, u64>;
+/// The records that are not spared.
+#[derive(Clone, Debug, Default)]
+pub struct RecordAges {
+    /// The bytes that go once a cutoff has reached each time.
+    pub(super) by_time: BTreeMap<WallMs, u64>,
+    /// All bytes, including those that have arrived too recently to go.
+    pub(super) bytes: u64,
+    pub(super) oldest: Option<WallMs>,
+}
 
 /// What retention by the size of the disk may delete, as of the present metadata.
 #[derive(Clone, Debug, Default)]
@@ -41,9 +48,19 @@ pub struct DiskLimits {
 #[derive(Debug, Default)]
 pub struct AgeSurvey {
     next_slot: usize,
-    running: BytesByTime,
+    running: RecordAges,
     /// The result of the last complete pass.
-    pub finished: Option<Arc<BytesByTime>>,
+    pub finished: Option<Arc<RecordAges>>,
+}
+
+impl RecordAges {
+    pub(super) fn add(&mut self, other: &Self) {
+        for (time, bytes) in &other.by_time {
+            *self.by_time.entry(*time).or_default() += bytes;
+        }
+        self.bytes += other.bytes;
+        self.oldest = self.oldest.into_iter().chain(other.oldest).min();
+    }
 }
 
 impl DiskLimits {
@@ -90,24 +107,24 @@ impl DiskLimits {
         stream: StreamId,
         journal: &Journal,
         now: WallMs,
-        out: &mut BytesByTime,
+        out: &mut RecordAges,
     ) -> usize {
         let parts = || journal.retained_extents(stream);
         let last_old = parts()
             .filter(|it| it.segment < self.first_young_segment)
             .last();
-        let young_time = now.0.saturating_sub(self.min_ms).saturating_add(1);
         let (mut time, mut count) = (0, 0);
         for part in parts().map(|it| it.extent) {
             // A part goes only with all earlier ones.
             time = part.time_max.max(time);
-            if last_old.is_none_or(|it| part.end > it.extent.end) {
-                time = time.max(young_time);
-            }
-            let age = now.0.saturating_sub(time).max(self.min_ms).max(1);
-            let mask = (1 << age.ilog2().saturating_sub(PRECISION_BITS)) - 1;
-            *out.entry(WallMs(time.min(now.0) | mask)).or_default() += part.bytes.0;
+            out.oldest = Some(out.oldest.map_or(WallMs(time), |it| it.min(WallMs(time))));
+            out.bytes += part.bytes.0;
             count += 1;
+            if last_old.is_some_and(|it| part.end <= it.extent.end) && time <= now.0 {
+                let age = now.0.saturating_sub(time).max(self.min_ms).max(1);
+                let mask = (1 << age.ilog2().saturating_sub(PRECISION_BITS)) - 1;
+                *out.by_time.entry(WallMs(time | mask)).or_default() += part.bytes.0;
+            }
         }
         count
     }

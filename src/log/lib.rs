@@ -99,7 +99,7 @@ pub use damage::{DamagedRange, RepairStatus};
 pub use decompression::stored_bytes_max;
 pub use describe::ProducerFacts;
 pub use disk_plan::{DiskPlan, DiskPlanner, DiskReport};
-pub use disk_retention::{AgeSurvey, DiskLimits};
+pub use disk_retention::{AgeSurvey, DiskLimits, RecordAges};
 pub use epochs::RELEASED_EPOCHS_MAX;
 pub use error::LogError;
 pub use future::{CopyState, ReplicaState};

@@ -120,10 +120,10 @@ impl Shard {
             .space_report(self.turn.now.ticks)
             .zip(survey.finished.clone());
         journal.survey();
-        let Some((space, by_time)) = report else {
+        let Some((space, ages)) = report else {
             return;
         };
-        let report = DiskReport::new(self.config.device_of(self.id), space, by_time);
+        let report = DiskReport::new(self.config.device_of(self.id), space, ages);
         match self.id {
             ShardId::ZERO => self.on_disk_message(self.id, DiskMessage::Report(report)),
             _ => (self.turn).send(

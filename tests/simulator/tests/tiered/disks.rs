@@ -69,7 +69,7 @@ fn described(world: &mut World, node: usize, tag: i32) -> Option<serde_json::Val
     Some(serde_json::from_slice(response.unknown_tagged_fields.get(&tag)?).unwrap())
 }
 
-fn is_held(world: &mut World, node: usize) -> bool {
+pub fn is_held(world: &mut World, node: usize) -> bool {
     described(world, node, CLEANUP_HOLDS).unwrap()["disk_minimum_age"].is_string()
 }
 

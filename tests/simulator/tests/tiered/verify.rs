@@ -1,5 +1,6 @@
 //! The checks of a healthy cluster without clients: its whole log, and what its bucket holds.
 
+use super::disks;
 use super::ledger::{Ledger, Retention};
 use super::run::{PARTITIONS, Run};
 use super::world::{EARLIEST, EARLIEST_LOCAL, LATEST, World};
@@ -64,15 +65,30 @@ impl Run {
         assert_eq!(world.metric("thalweg_remote_missing_ranges"), 0);
     }
 
-    /// Asserts that no node needs more records deleted in the end, and that the replicas agree.
+    /// Asserts that a disk stays above its mark only with little left to delete, and that the
+    /// replicas agree.
     pub fn verify_disks(&mut self) {
         let world = &mut self.world;
-        world.cluster.advance(Span::seconds(10));
-        world.until("all cutoffs are withdrawn", |world| {
-            (world.cluster.metadata(0)).is_some_and(|it| it.disk_cutoffs().is_empty())
-        });
+        world.cluster.advance(Span::seconds(15));
         for clients in &mut self.clients {
             verify_partition(world, &mut clients.ledger, &mut self.random);
+        }
+        // With a fourth node, the held one may have no replica.
+        let nodes = world.cluster.nodes;
+        if nodes < 4 && (0..nodes).any(|node| disks::is_held(world, node)) {
+            for ledger in self
+                .clients
+                .iter()
+                .take(PARTITIONS as usize)
+                .map(|it| &it.ledger)
+            {
+                let kept = ledger.entries.range(world.offset(ledger.place, EARLIEST)..);
+                let kept: usize = kept.map(|it| it.1.value.len()).sum();
+                assert!(
+                    kept < 2 * (256 << 10),
+                    "{kept} bytes stay, in over two segments"
+                );
+            }
         }
         if world.cluster.nodes > 1 {
             world.cluster.check_replicas();

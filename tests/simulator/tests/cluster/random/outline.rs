@@ -25,12 +25,17 @@ fn seeds_of_any_size_draw_every_feature_and_every_focus() {
 #[test]
 fn any_two_features_that_allow_each_other_are_drawn_together() {
     let outlines = Vec::from_iter((0..50_000).map(Outline::draw));
+    // Dead nodes are drawn with balancing, wherever there is a fourth node.
+    let needed = |feature| match feature {
+        Feature::DeadNodes => Feature::Balancing,
+        other => other,
+    };
 
     for (index, (first, _)) in FEATURES.iter().enumerate() {
-        let outline = Outline::of(&[1; 3]).with(&[*first]);
+        let outline = Outline::of(&[1; 3]).with(&[needed(*first), *first]);
         for (second, _) in &FEATURES[index + 1..] {
             let is_drawn = outlines.iter().any(|it| it.has(*first) && it.has(*second));
-            let is_allowed = second.is_allowed_in(&outline);
+            let is_allowed = needed(*second).is_allowed_in(&outline);
             assert_eq!(is_drawn, is_allowed, "{first:?} and {second:?}");
         }
     }
