@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::features::FEATURES;
+use super::features::{FEATURES, Feature};
 use super::focus::Focus;
 pub use simulator::cluster::random::outline::*;
 use thalweg_base::scale::Limit;
@@ -32,10 +32,11 @@ fn any_two_features_that_allow_each_other_are_drawn_together() {
     };
 
     for (index, (first, _)) in FEATURES.iter().enumerate() {
-        let outline = Outline::of(&[1; 3]).with(&[needed(*first), *first]);
+        let outline = Outline::of(&[1; 3]).with(&[needed(*first)]);
         for (second, _) in &FEATURES[index + 1..] {
             let is_drawn = outlines.iter().any(|it| it.has(*first) && it.has(*second));
-            let is_allowed = needed(*second).is_allowed_in(&outline);
+            let lacks_node = (*first, *second) == (Feature::HugeBatch, Feature::DeadNodes);
+            let is_allowed = needed(*second).is_allowed_in(&outline) && !lacks_node;
             assert_eq!(is_drawn, is_allowed, "{first:?} and {second:?}");
         }
     }
