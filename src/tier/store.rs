@@ -132,7 +132,8 @@ impl Purpose {
             (Self::Footer(_) | Self::Chunks(_), StoreError::NotFound) => None,
             (Self::ReadIdentity(name), StoreError::NotFound) => Some(format!(
                 "this is not the cluster's bucket, because it lacks the object {}. Correct \
-                 remote.log.storage.url, or copy that object along with the others",
+                 remote.log.storage.url, or copy that object along with the others. To give up \
+                 the remote records and use this bucket, store any text under that key",
                 super::identity_key(*name)
             )),
             _ => Some(format!("cannot {}: {error}", self.action())),

@@ -261,6 +261,23 @@ fn the_wrong_bucket_is_an_outage() {
 }
 
 #[test]
+fn an_operator_replaces_a_lost_bucket_by_storing_its_identity() {
+    let mut world = World::with_remote_records(12, 1, 50);
+    world
+        .bucket
+        .objects()
+        .retain(|key, _| key.starts_with("identity/"));
+    (world.bucket.objects().values_mut()).for_each(|it| *it = "any text".into());
+
+    world.restart();
+    world.write(FIRST, 5);
+    world.until_moved(FIRST);
+
+    assert_eq!(world.offset(FIRST, EARLIEST), 50);
+    assert_eq!(world.read(FIRST, 50).len(), 5);
+}
+
+#[test]
 fn uploads_and_reads_keep_their_rates() {
     let mut world = World::down(11, &[1]);
     world.cluster.broker_configs.extend([
