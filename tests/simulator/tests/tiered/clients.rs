@@ -35,7 +35,9 @@ fn has_leader(channel: &mut ClientChannel, ledger: &Ledger, world: &mut World) -
 /// Returns whether `code` is a success. After a retriable error, the leader is looked up again.
 fn is_success(code: i16, channel: &mut ClientChannel, ledger: &Ledger, world: &mut World) -> bool {
     if code != 0 {
-        assert_retriable(code, &ledger.place);
+        if !(ledger.is_being_tiered && code == ErrorCode::CorruptMessage.code()) {
+            assert_retriable(code, &ledger.place);
+        }
         channel.disconnect(&mut world.cluster);
     }
     code == 0
@@ -135,7 +137,10 @@ impl Clients {
         };
         let data = &response.responses[0].partitions[0];
         let mut seeks = reader > 0 && self.random.one_in(8);
-        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+        if ledger.is_being_tiered && data.error_code == ErrorCode::CorruptMessage.code() {
+            ledger.check_start(*offset + 1, world.now_ms());
+            seeks = true;
+        } else if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             // A deposed leader lacks the records of its successor.
             if !(0..*offset).contains(&data.high_watermark) {
                 ledger.check_start(*offset + 1, world.now_ms());

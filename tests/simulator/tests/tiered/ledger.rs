@@ -36,6 +36,9 @@ pub struct Ledger {
     pub requested_start: i64,
     /// The highest log start offset that a deletion has returned.
     pub acked_start: i64,
+    /// Whether the topic is being tiered beside faults. Two failovers may then make deleted offsets
+    /// count as missing until the next DeleteRecords, as the manual says.
+    pub is_being_tiered: bool,
     /// The offset below which the history that a restore has abandoned may have deleted records.
     pub abandoned_start: i64,
 }
@@ -48,6 +51,7 @@ impl Ledger {
             entries: BTreeMap::new(),
             requested_start: 0,
             acked_start: 0,
+            is_being_tiered: false,
             abandoned_start: 0,
         }
     }

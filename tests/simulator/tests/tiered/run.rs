@@ -63,6 +63,9 @@ impl Run {
         world.create(transactions::TOPIC, transactions::PARTITIONS, &TIERED);
         let mut run = Self::of(world, retention, random);
         run.awaits_tiering = awaits_tiering;
+        for clients in &mut run.clients[..PARTITIONS as usize] {
+            clients.ledger.is_being_tiered = awaits_tiering;
+        }
         run
     }
 

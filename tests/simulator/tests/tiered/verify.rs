@@ -130,6 +130,9 @@ fn verify_partition(world: &mut World, ledger: &mut Ledger, random: &mut Random)
     world.until("the high watermark is known", |it| {
         it.offset(place, LATEST) >= ledger.end()
     });
+    if std::mem::take(&mut ledger.is_being_tiered) {
+        world.delete_records(place, ledger.requested_start);
+    }
     let (mut start, end) = (world.offset(place, EARLIEST), world.offset(place, LATEST));
     assert!(
         start >= ledger.acked_start,
