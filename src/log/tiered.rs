@@ -20,7 +20,7 @@ use thalweg_journal::{Journal, StreamId};
 /// The log start offset that clients are told. It has its own type because no client may take a
 /// tiered partition's local start for it (KAFKA-15351).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogStart(Option<Offset>);
+pub struct LogStart(Offset);
 
 /// An uninterrupted time in which this shard leads a tiered partition. What the leader knows about
 /// the partition's objects holds only within it.
@@ -66,15 +66,17 @@ pub(super) struct Tiered {
 }
 
 impl LogStart {
+    const UNKNOWN: Self = Self(Offset(-1));
+
     /// Returns the offset, or `None` on a follower, or until the leader has listed the objects.
     pub fn known(self) -> Option<Offset> {
-        self.0
+        (self != Self::UNKNOWN).then_some(self.0)
     }
 
     /// Returns the value for a response, which is -1 if it is unknown.
     #[inline]
     pub fn reported(self) -> Offset {
-        self.0.unwrap_or(Offset(-1))
+        self.0
     }
 }
 
@@ -92,10 +94,10 @@ impl Partition {
 }
 
 impl Tiered {
-    #[inline]
+    #[inline(always)]
     pub fn log_start(&self, partition: &Partition) -> LogStart {
         if partition.config.tier.id.is_none() {
-            return LogStart(Some(partition.local_start));
+            return LogStart(partition.local_start);
         }
         self.tiered_log_start(partition)
     }
@@ -104,11 +106,11 @@ impl Tiered {
     fn tiered_log_start(&self, partition: &Partition) -> LogStart {
         let is_all_local = partition.local_start == Offset(0) || partition.tier_id().is_none();
         if is_all_local || is_planted("the local start is reported") {
-            return LogStart(Some(partition.local_start));
+            return LogStart(partition.local_start);
         }
         let latest = self.leaderships.get(&partition.stream);
         let current = latest.filter(|(leadership, _)| partition.is_led_as(leadership));
-        LogStart(current.and_then(|(_, start)| *start))
+        (current.and_then(|(_, start)| *start)).map_or(LogStart::UNKNOWN, LogStart)
     }
 
     pub fn end_leadership(&mut self, stream: StreamId) {

@@ -68,6 +68,9 @@ impl Watches {
 
     /// Fires the watches of `stream` after its high watermark, log start or leader changed.
     pub fn changed(&mut self, stream: StreamId) {
+        if self.by_stream.is_empty() {
+            return;
+        }
         let Some(tokens) = self.by_stream.remove(&stream) else {
             return;
         };

@@ -68,26 +68,30 @@ impl Clients {
     /// Updates memory accounting after the last available frame. Returns true if the connection is
     /// no longer read, so that a disconnect would go unnoticed.
     pub fn frames_end(&mut self, id: ConnectionId) -> bool {
-        self.account(id);
-        self.connections.get(id).is_some_and(|it| it.draining)
+        self.account(id)
     }
 
     /// Updates the memory reserved for a connection between receives. Decoded bytes are released
     /// now: the next receive may be far off, and connections that kept them could deadlock.
-    fn account(&mut self, id: ConnectionId) {
-        let connection = self.connections.open_mut(id);
-        let Some(connection) = connection.filter(|it| !it.receiving) else {
-            return;
+    /// Returns whether the connection is draining.
+    fn account(&mut self, id: ConnectionId) -> bool {
+        let Some(connection) = self.connections.open_mut(id) else {
+            return false;
         };
+        if connection.receiving {
+            return connection.draining;
+        }
         // A throttle can last minutes, during which other clients may need the memory.
         if connection.access.throttled_until.is_some() {
             connection.inbound.shrink(&self.pool);
         }
         let held = connection.inbound.release_consumed();
         if !connection.access.is_authenticated {
-            return self.account_login(id, held);
+            self.account_login(id, held);
+            return self.connections.get(id).is_some_and(|it| it.draining);
         }
         connection.buffer.resize(held);
+        connection.draining
     }
 
     /// Moves the requests after the one just decoded to a smaller buffer, for a long pause. Returns

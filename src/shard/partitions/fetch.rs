@@ -185,6 +185,7 @@ impl ReplicaManager {
         })
     }
 
+    #[inline(always)]
     pub(super) fn start_read(
         &mut self,
         id: PendingFetchId,
