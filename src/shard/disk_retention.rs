@@ -169,7 +169,8 @@ impl Shard {
         }
     }
 
-    fn disk_percent(&self) -> Option<u64> {
+    /// Returns `log.retention.disk.percent`, unless it is off.
+    pub(crate) fn disk_percent(&self) -> Option<u64> {
         let percent = self
             .metadata
             .broker_config(&self.config)

@@ -130,8 +130,7 @@ impl Shard {
             next,
             ..SizePage::default()
         };
-        let broker = self.metadata.broker_config(&self.config);
-        let percent = broker.number("log.retention.disk.percent");
+        let percent = self.disk_percent().map(u64::cast_signed);
         let page = page.with_disk(self.replicas.journal.disk_space(), percent);
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
