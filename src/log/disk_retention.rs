@@ -34,7 +34,8 @@ pub struct RecordAges {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct DiskLimits {
-    /// The highest cutoff among the nodes of each replica set. Unreplicated partitions have none.
+    /// The highest cutoff among the nodes of each replica set. The key `None` has this node's
+    /// cutoff, for its unreplicated partitions.
     pub cutoffs: BTreeMap<Option<SetId>, WallMs>,
     /// `log.retention.disk.min.ms`.
     pub min_ms: i64,

@@ -13,7 +13,7 @@ use super::format::Footer;
 use super::key::DataObject;
 use thalweg_base::{Span, Ticks};
 
-/// How long a block that nobody has read is safe from eviction.
+/// A loaded block is not evicted for 10 s, so that its consumer has time to fetch it.
 const UNREAD_KEPT: Span = Span::seconds(10);
 /// The time after its last use at which anything is dropped.
 const IDLE_KEPT: Span = Span::seconds(30);
