@@ -51,7 +51,7 @@ fn check_shared(part: &str, whole: &str) {
             format!("{name}: {features:?}, not {:?}", Vec::from_iter(others))
         };
         check(
-            &format!("`{part}` has other features than `{whole}`; add them to tuning/features"),
+            &format!("`{part}` has other features than `{whole}`; add them to src/features"),
             needed.difference(&built).map(describe).collect(),
         );
     }
