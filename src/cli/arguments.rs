@@ -18,6 +18,8 @@ use super::monitoring::Metrics;
 use super::paths;
 use super::recover::Recover;
 use super::remove_node::RemoveNode;
+use super::run::Run;
+use super::scratch::parse_nodes;
 use super::secure::Secure;
 use super::set_aside::SetAside;
 use super::status::HealthFlags;
@@ -72,6 +74,9 @@ pub enum Command {
     /// Start a broker in a temporary directory, test it, and measure its performance.
     #[command(after_help = "Examples:\n  thalweg demo --stay\n  thalweg demo --nodes 3")]
     Demo(Demo),
+    /// Run a command, such as your tests, beside scratch brokers, also under faults.
+    #[command(after_help = help_texts::RUN)]
+    Run(Run),
     /// Check that this machine, a data directory and the addresses meet a broker's requirements.
     #[command(
         after_help = "Example:\n  thalweg doctor --data-dir ./thalweg-data --listen localhost:9092"
@@ -404,15 +409,6 @@ pub struct Demo {
     /// Output format; json prints one value per line, with the report last.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
-}
-
-/// Parses `--nodes`. Two nodes are not offered, since they cannot survive a failure.
-fn parse_nodes(text: &str) -> Result<u16, String> {
-    match text {
-        "1" => Ok(1),
-        "3" => Ok(3),
-        _ => Err("the demo runs with 1 or 3 brokers".to_owned()),
-    }
 }
 
 fn parse_acks(text: &str) -> Result<i16, String> {

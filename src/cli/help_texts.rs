@@ -1,5 +1,17 @@
 //! The longer texts at the end of `--help`: an example, then the columns and JSON fields.
 
+pub(crate) const RUN: &str = "\
+Examples:
+  thalweg run --topic orders:6 -- pytest
+  thalweg run --nodes 3 --topic orders:6 --fault kill -- go test ./...
+
+The command finds the brokers in KAFKA_BOOTSTRAP_SERVERS and THALWEG_BOOTSTRAP_SERVER. Their files
+are in TMPDIR, where their logs stay if the command fails. When it ends, all processes that it has
+started are killed.
+
+The exit code is the command's, or 128 + N if signal N has ended it. It is 125 if a broker has
+failed, 126 if the command cannot be run, and 127 if it is not found.";
+
 pub(crate) const TOPIC_DESCRIBE: &str = "\
 Example:
   thalweg topic describe orders

@@ -31,6 +31,8 @@ pub mod produce;
 pub mod recover;
 pub mod remove_node;
 mod replicate;
+pub mod run;
+mod scratch;
 pub mod secure;
 pub mod serve;
 mod set_aside;
@@ -134,12 +136,13 @@ pub fn main() -> ExitCode {
     keep_freed_memory();
     let arguments = flag_compat::parse();
     // These commands must survive a broken pipe: a broker keeps serving, a mirror keeps copying,
-    // the demo must stop its broker, and a group member must leave its group.
+    // the demo and `run` must stop their brokers, and a group member must leave its group.
     if !matches!(
         arguments.command,
         Command::Serve(_)
             | Command::Mirror(Mirror::Run(_))
             | Command::Demo(_)
+            | Command::Run(_)
             | Command::Consume(Consume { group: Some(_), .. })
     ) {
         end_with_closed_pipe();
@@ -162,6 +165,7 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
     match line.command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
+        Command::Run(options) => run::run(&options),
         Command::Topic(command) => topic::run(&command, connector),
         Command::Produce(options) => {
             decoding.warn_about_text(options.key_separator.is_some());

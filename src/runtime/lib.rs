@@ -29,6 +29,8 @@ pub mod log_queue;
 mod pool;
 mod prefault;
 pub mod probe;
+#[doc(hidden)]
+pub mod process;
 mod raw;
 pub mod real;
 mod screen;

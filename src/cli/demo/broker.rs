@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, ExitStatus, Stdio};
 
-use crate::Failure;
+use crate::{Failure, scratch};
 
 use super::Printer;
 
@@ -37,14 +37,9 @@ impl BrokerProcess {
         driver: Option<&str>,
         flags: &[String],
     ) -> Result<(Self, BrokerOutput), Failure> {
-        let program = std::env::current_exe().map_err(|error| {
-            Failure::failed(format!("cannot find the path of this program: {error}"))
-        })?;
         let is_ours = !directory.exists();
-        let mut child = Command::new(program)
-            .args(["serve", "--until-input-ends", "--allow-buffered"])
-            .args(["--listen", "127.0.0.1:0", "--data-dir"])
-            .arg(&directory)
+        let mut child = scratch::serve(&directory, "127.0.0.1:0")?
+            .arg("--until-input-ends")
             .args(driver.map(|name| format!("--driver={name}")))
             .args(flags)
             .stdin(Stdio::piped())

@@ -16,9 +16,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::arguments::{Broker, Demo, Output, Topic};
-use crate::{Failure, hint, print_line, program, topic};
+use crate::{Failure, hint, print_line, program, scratch, topic};
 use thalweg_base::ByteCount;
-use thalweg_client::{Connector, RetryPolicy};
+use thalweg_client::Connector;
 use thalweg_load::Verdict;
 use thalweg_runtime::probe;
 use thalweg_runtime::real::Stopper;
@@ -31,7 +31,6 @@ use pace::{Ack, Pace};
 const TOPIC: &str = "survivor";
 /// The partition count: two leaders on each of three brokers.
 const PARTITIONS: i32 = 6;
-const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Duration of the load before the kill, and again after it.
 const LOAD: Duration = Duration::from_secs(5);
 const LOAD_QUICK: Duration = Duration::from_secs(1);
@@ -142,7 +141,7 @@ fn stay(
 
 fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result<(), Failure> {
     let count = servers.len();
-    nodes::await_all(servers)?;
+    nodes::await_healthy(servers, &[])?;
     printer.print(&format!(
         "\n$ thalweg topic create {TOPIC} --partitions {PARTITIONS} --replication-factor {count}\n"
     ))?;
@@ -153,13 +152,8 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
         configs: Vec::new(),
         broker: broker.clone(),
     };
-    // Right after the last broker registers, the replica sets may not exist yet, and topic creation
-    // fails with a non-retriable error. Retry anyway.
-    let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
-    while let Err(failure) = topic::run(&create, &Connector::plaintext()) {
-        retry.wait(failure)?;
-    }
-    nodes::await_replicas(servers)?;
+    scratch::retry_creation(|| topic::run(&create, &Connector::plaintext()))?;
+    nodes::await_healthy(servers, &[TOPIC.to_owned()])?;
     describe(broker, printer)
 }
 

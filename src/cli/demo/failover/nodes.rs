@@ -1,21 +1,15 @@
 //! The demo cluster's broker processes, and queries of their metadata.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use crate::Failure;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
+use crate::{Failure, scratch};
 use thalweg_client::{Connector, RetryPolicy, RoutingTable, lock};
-use thalweg_runtime::probe;
-use thalweg_wire::messages::MetadataResponse;
 
 use super::TOPIC;
-
-/// The cache size of each broker. Most records are read back from disk, seconds after the write.
-const CACHE: &str = "64MiB";
 
 /// The demo's cluster.
 pub struct Nodes {
@@ -41,12 +35,9 @@ impl Nodes {
         driver: Option<String>,
         printer: Printer,
     ) -> Result<(Self, Vec<StartedNode>), Failure> {
-        let peers = probe::free_ports(count.into())
-            .map_err(|error| Failure::unavailable(format!("no port is free: {error}")))?;
-        let peers: Vec<String> = peers.iter().map(SocketAddr::to_string).collect();
         let nodes = Self {
             running: Mutex::default(),
-            peers: peers.join(","),
+            peers: scratch::free_addresses(count)?.join(","),
             driver,
         };
         let started = (1..=count).map(|node| nodes.spawn(&mut lock(&nodes.running), node, printer));
@@ -69,9 +60,6 @@ impl Nodes {
         node: u16,
         printer: Printer,
     ) -> Result<StartedNode, Failure> {
-        // Request more cores than exist to disable pinning, or every broker would pin to the first
-        // CPU.
-        let cores = (probe::processors().allowed.len() + 1).min(256);
         let (directory, peers) = (
             format!("thalweg-demo-{}-{node}", std::process::id()),
             &self.peers,
@@ -81,14 +69,8 @@ impl Nodes {
             "$ thalweg serve --node-id {node} --peers {peers} --data-dir {directory}{}\n",
             driver_flag(driver)
         ))?;
-        let flags = [
-            ("--node-id", node.to_string()),
-            ("--peers", peers.clone()),
-            ("--cores", cores.to_string()),
-            ("--shards", "1".to_owned()),
-            ("--cache-bytes", CACHE.to_owned()),
-        ];
-        let flags = flags.map(|(name, value)| format!("{name}={value}"));
+        let mut flags = Vec::from(scratch::member_flags(node, peers));
+        flags.extend(scratch::SMALL_BROKER.map(str::to_owned));
         let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), driver, &flags)?;
         running.insert(node, process);
         Ok(StartedNode {
@@ -135,38 +117,9 @@ impl StartedNode {
     }
 }
 
-/// Fetches the metadata of the brokers and the demo topic.
-fn fetch_metadata(servers: &str) -> Result<MetadataResponse, Failure> {
-    let mut client = Connector::plaintext().connect(servers)?;
-    client.metadata(Some(TOPIC))
-}
-
-/// Waits until every broker's metadata lists all brokers.
-pub fn await_all(servers: &[String]) -> Result<(), Failure> {
-    let all = servers.len();
-    for server in servers {
-        RetryPolicy::default().run(|| match fetch_metadata(server)?.brokers.len() {
-            listed if listed == all => Ok(()),
-            listed => Err(Failure::try_again(format!(
-                "{server} knows {listed} of {all} brokers"
-            ))),
-        })?;
-    }
-    Ok(())
-}
-
-/// Waits until every broker is in the ISR of every partition.
-pub fn await_replicas(servers: &[String]) -> Result<(), Failure> {
-    RetryPolicy::default().run(|| {
-        let metadata = fetch_metadata(&servers.join(","))?;
-        let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut whole = partitions.filter(|one| one.isr_nodes.len() == servers.len());
-        if whole.by_ref().count() == super::PARTITIONS as usize {
-            Ok(())
-        } else {
-            Err(Failure::try_again("some partitions lack replicas"))
-        }
-    })
+/// Waits until all brokers know each other and `topics`, and have all replicas in sync.
+pub fn await_healthy(servers: &[String], topics: &[String]) -> Result<(), Failure> {
+    RetryPolicy::default().run(|| scratch::check_healthy(servers, topics))
 }
 
 /// The broker that leads most partitions.
@@ -179,7 +132,8 @@ pub struct BusiestLeader {
 
 /// Returns the broker that leads the most partitions. Ties go to the controller, the worst case.
 pub fn busiest_leader(servers: &[String]) -> Result<BusiestLeader, Failure> {
-    let metadata = fetch_metadata(&servers.join(","))?;
+    let mut client = Connector::plaintext().connect(&servers.join(","))?;
+    let metadata = client.metadata(Some(TOPIC))?;
     let table = RoutingTable::of(&metadata);
     let controller = table.brokers.get(&metadata.controller_id.0);
     let found = table

@@ -1,0 +1,126 @@
+//! `thalweg run`: runs a command beside scratch brokers, and can inject faults meanwhile.
+//!
+//! The brokers are children of this process, and the kernel kills them with it. The command runs
+//! below a second process of this program, the supervisor, which outlives a kill of this one for
+//! long enough to kill everything that the command has started.
+//!
+//! Start reading at `run`. `session` waits and forwards signals, `nodes` has the brokers, `faults`
+//! disturbs them, and `directory` has their files.
+
+mod directory;
+mod faults;
+mod flags;
+mod nodes;
+mod session;
+
+use std::ffi::OsString;
+use std::io::{ErrorKind, Write};
+use std::process::Command;
+
+use thalweg_client::admin::TopicCounts;
+use thalweg_client::{Admin, Connector};
+use thalweg_runtime::process;
+
+use super::{Failure, scratch};
+use directory::Directory;
+use faults::Injector;
+use nodes::Nodes;
+use session::{End, Session};
+
+pub use flags::Run;
+
+/// The exit codes that `env` and `timeout` have for their own failures, so that a script can tell
+/// them from those of the command.
+const RUN_FAILED: u8 = 125;
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// Runs the command, and returns its exit code.
+pub fn run(options: &Run) -> Result<u8, Failure> {
+    if options.supervise {
+        return supervise(&options.command);
+    }
+    run_beside_brokers(options).map_err(|failure| Failure {
+        code: RUN_FAILED,
+        ..failure
+    })
+}
+
+fn run_beside_brokers(options: &Run) -> Result<u8, Failure> {
+    let mut session = Session::new();
+    let directory = Directory::create(&std::env::temp_dir())?;
+    let mut nodes = Nodes::new(options, directory.path())?;
+    let mut injector = Injector::new(options);
+
+    let end = match start(options, &mut session, &mut nodes) {
+        Ok(()) => match &mut injector {
+            Some(injector) => injector.run(&mut session, &mut nodes),
+            None => session.await_end(&mut nodes),
+        },
+        Err(end) => end,
+    };
+
+    let has_started = session.stop();
+    nodes.kill_all();
+    if let Some(injector) = injector.filter(|_| has_started) {
+        injector.print_summary();
+    }
+    if !matches!(end, End::Exited(0) | End::Interrupted(_)) {
+        match directory.keep_logs(&nodes.logs()) {
+            Ok(kept) => print(&format!("the brokers' logs are in {}", kept.display())),
+            Err(error) => print(&format!("cannot keep the brokers' logs: {error}")),
+        }
+    }
+    match end {
+        End::Exited(code) => Ok(code),
+        End::Interrupted(signal) => Ok(signal.exit_code()),
+        End::Failed(failure) => Err(failure),
+    }
+}
+
+/// Starts the brokers, creates the topics, and then starts the command.
+fn start(options: &Run, session: &mut Session, nodes: &mut Nodes) -> Result<(), End> {
+    for node in 1..=options.nodes {
+        nodes.start(node)?;
+    }
+    session.await_healthy(nodes, &[])?;
+    let servers = nodes.servers().join(",");
+    for topic in &options.topics {
+        let admin = Admin::new(&Connector::plaintext(), &servers);
+        let counts = TopicCounts {
+            partitions: topic.partitions,
+            replication_factor: -1,
+        };
+        let name = topic.name.clone();
+        let create = move || scratch::retry_creation(|| admin.create_topic(&name, counts, &[]));
+        session.await_call(nodes, create)??;
+    }
+    if !options.topics.is_empty() {
+        let names = Vec::from_iter(options.topics.iter().map(|it| it.name.clone()));
+        session.await_healthy(nodes, &names)?;
+    }
+    let mut supervisor = scratch::this_program()?;
+    supervisor.args(["run", "--supervise", "--"]);
+    supervisor.args(&options.command);
+    supervisor.env("KAFKA_BOOTSTRAP_SERVERS", &servers);
+    supervisor.env("THALWEG_BOOTSTRAP_SERVER", &servers);
+    Ok(session.start(&mut supervisor)?)
+}
+
+/// The main function of the supervisor.
+fn supervise(words: &[OsString]) -> Result<u8, Failure> {
+    let (program, arguments) = words.split_first().expect("clap requires a command");
+    process::supervise(Command::new(program).args(arguments)).map_err(|error| Failure {
+        message: format!("cannot run {}: {error}", program.display()),
+        code: match error.kind() {
+            ErrorKind::NotFound => NOT_FOUND,
+            _ => NOT_EXECUTABLE,
+        },
+    })
+}
+
+/// Prints a line on standard error, in one write because the command writes there too.
+fn print(text: &str) {
+    // A closed standard error must not end the command.
+    let _ = std::io::stderr().write_all(format!("thalweg run: {text}\n").as_bytes());
+}

@@ -1,0 +1,161 @@
+//! The waits of `thalweg run`. Each forwards signals to the command, and returns early with an
+//! `End` once the run is over.
+
+use std::process::{Child, Command};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use thalweg_runtime::process::{self, Interrupts, Signal};
+
+use super::nodes::Nodes;
+use crate::{Failure, scratch};
+
+/// How long the cluster may take to become healthy, or a node to stop.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const CALL_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Why a run is over.
+#[derive(Debug)]
+pub(super) enum End {
+    /// The command has ended with this exit code.
+    Exited(u8),
+    /// A signal has arrived before the start of the command.
+    Interrupted(Signal),
+    /// A broker has failed, or `run` itself.
+    Failed(Failure),
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+pub(super) struct Session {
+    interrupts: Interrupts,
+    /// The process that runs the command, and exits with its code.
+    supervisor: Option<Child>,
+}
+
+impl Session {
+    /// Call this before the process starts a thread, which would otherwise receive the signals.
+    pub(super) fn new() -> Self {
+        Self {
+            interrupts: Interrupts::block(),
+            supervisor: None,
+        }
+    }
+
+    pub(super) fn start(&mut self, supervisor: &mut Command) -> Result<(), Failure> {
+        let started = process::kill_with_parent(supervisor).spawn();
+        let failure = |error| Failure::failed(format!("cannot start the command: {error}"));
+        self.supervisor = Some(started.map_err(failure)?);
+        Ok(())
+    }
+
+    /// Kills the command if it still runs. Returns whether it has been started.
+    pub(super) fn stop(self) -> bool {
+        let Some(mut supervisor) = self.supervisor else {
+            return false;
+        };
+        if matches!(supervisor.try_wait(), Ok(None)) {
+            Signal::ABORT_SUPERVISED.send_to(supervisor.id());
+            // An error means that there is nothing to wait for.
+            let _ = supervisor.wait();
+        }
+        true
+    }
+
+    pub(super) fn await_end(&mut self, nodes: &mut Nodes) -> End {
+        loop {
+            if let Err(end) = self.poll(nodes, Duration::MAX) {
+                return end;
+            }
+        }
+    }
+
+    pub(super) fn sleep(&mut self, nodes: &mut Nodes, length: Duration) -> Result<(), End> {
+        let started = Instant::now();
+        while let Some(left) = length.checked_sub(started.elapsed()) {
+            self.poll(nodes, left)?;
+        }
+        Ok(())
+    }
+
+    /// Makes a blocking call on another thread, so that it delays no signal.
+    pub(super) fn await_call<T: Send + 'static>(
+        &mut self,
+        nodes: &mut Nodes,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, End> {
+        let thread = thread::spawn(call);
+        while !thread.is_finished() {
+            self.poll(nodes, CALL_POLL_INTERVAL)?;
+        }
+        let panicked = |_| Failure::failed("a request to the brokers panicked; see above").into();
+        thread.join().map_err(panicked)
+    }
+
+    /// Waits until all nodes serve, know `topics`, and have all replicas in sync.
+    pub(super) fn await_healthy(
+        &mut self,
+        nodes: &mut Nodes,
+        topics: &[String],
+    ) -> Result<(), End> {
+        self.retry(nodes, |session, nodes| {
+            let (servers, topics) = (nodes.servers().to_vec(), topics.to_vec());
+            session.await_call(nodes, move || scratch::check_healthy(&servers, &topics))
+        })
+    }
+
+    /// Waits until `node`, which was told to stop, has exited.
+    pub(super) fn await_exit(&mut self, nodes: &mut Nodes, node: u16) -> Result<(), End> {
+        self.retry(nodes, |_, nodes| {
+            Ok(match nodes.is_running(node) {
+                true => Err(Failure::try_again(format!("node {node} has not stopped"))),
+                false => Ok(()),
+            })
+        })
+    }
+
+    /// Repeats `attempt` until its inner result is a success, for at most `TIMEOUT`.
+    fn retry(
+        &mut self,
+        nodes: &mut Nodes,
+        attempt: impl Fn(&mut Self, &mut Nodes) -> Result<Result<(), Failure>, End>,
+    ) -> Result<(), End> {
+        let started = Instant::now();
+        while let Err(failure) = attempt(self, nodes)? {
+            if started.elapsed() > TIMEOUT {
+                let message = format!("after {} s, {}", TIMEOUT.as_secs(), failure.message);
+                return Err(Failure::failed(message).into());
+            }
+            self.poll(nodes, POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    /// Handles the next signal or exit of a child, or returns after `timeout`.
+    fn poll(&mut self, nodes: &mut Nodes, timeout: Duration) -> Result<(), End> {
+        let interrupt = self.interrupts.wait(timeout);
+        if let (Some(interrupt), None) = (interrupt, &self.supervisor) {
+            return Err(End::Interrupted(interrupt.signal));
+        }
+        nodes.check()?;
+        let Some(supervisor) = &mut self.supervisor else {
+            return Ok(());
+        };
+        // The terminal has sent its signals to the command too, which must not get them twice.
+        if let Some(interrupt) = interrupt.filter(|it| !it.is_from_keyboard) {
+            interrupt.signal.send_to(supervisor.id());
+        }
+        match supervisor.try_wait() {
+            Ok(None) => Ok(()),
+            Ok(Some(status)) => Err(End::Exited(process::exit_code(status))),
+            Err(error) => {
+                Err(Failure::failed(format!("cannot wait for the command: {error}")).into())
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What `demo` and `run` share: the command lines of scratch brokers on loopback ports, and the
+//! waits for such a cluster.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use thalweg_client::{Connector, RetryPolicy};
+use thalweg_runtime::probe;
+
+use super::Failure;
+
+/// How long the creation of a topic in a new cluster is retried.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Parses `--nodes`. Two nodes are not offered, since they cannot survive a failure.
+pub(super) fn parse_nodes(text: &str) -> Result<u16, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        _ => Err("a scratch cluster has 1 or 3 brokers".to_owned()),
+    }
+}
+
+/// Returns a command that runs this program.
+pub(super) fn this_program() -> Result<Command, Failure> {
+    let path = std::env::current_exe().map_err(|error| {
+        Failure::failed(format!("cannot find the path of this program: {error}"))
+    })?;
+    Ok(Command::new(path))
+}
+
+/// Returns the command of a broker that works on any file system.
+pub(super) fn serve(directory: &Path, listen: &str) -> Result<Command, Failure> {
+    let mut command = this_program()?;
+    command.args(["serve", "--allow-buffered", "--listen", listen]);
+    command.arg("--data-dir").arg(directory);
+    Ok(command)
+}
+
+/// The flags of a broker that shares the machine with others. Without the second, every broker
+/// would pin its thread to the first CPU.
+pub(super) const SMALL_BROKER: [&str; 3] = [
+    "--cores=1",
+    "--override=cpu.pinning.enable=false",
+    "--cache-bytes=64MiB",
+];
+
+/// Returns the flags that make a broker the member `node` of the cluster `peers`.
+pub(super) fn member_flags(node: u16, peers: &str) -> [String; 2] {
+    [format!("--node-id={node}"), format!("--peers={peers}")]
+}
+
+/// Returns `count` free loopback addresses.
+pub(super) fn free_addresses(count: u16) -> Result<Vec<String>, Failure> {
+    let found = probe::free_ports(count.into())
+        .map_err(|error| Failure::unavailable(format!("no port is free: {error}")))?;
+    Ok(found.iter().map(SocketAddr::to_string).collect())
+}
+
+/// Calls `create` until it succeeds. Right after the last broker registers, the replica sets may
+/// not exist yet, and the creation of a topic fails with a non-retriable error.
+pub(super) fn retry_creation<T>(create: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
+    loop {
+        match create() {
+            Ok(created) => return Ok(created),
+            Err(failure) => retry.wait(failure)?,
+        }
+    }
+}
+
+/// Checks that each of `servers` lists all of them and all `topics`, and shows every partition with
+/// a leader and a full ISR.
+///
+/// # Errors
+/// A retriable failure that says what is missing.
+pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(), Failure> {
+    for server in servers {
+        let metadata = Connector::plaintext().connect(server)?.metadata(None)?;
+        let names = || metadata.topics.iter().filter_map(|it| it.name.as_ref());
+        let is_unknown = |topic: &&String| names().all(|it| it.as_str() != *topic);
+        let mut partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        let (listed, all) = (metadata.brokers.len(), servers.len());
+        let missing = if listed < all {
+            format!("knows {listed} of {all} brokers")
+        } else if let Some(topic) = topics.iter().find(is_unknown) {
+            format!("does not know the topic {topic}")
+        } else if partitions
+            .any(|it| it.leader_id.0 < 0 || it.isr_nodes.len() < it.replica_nodes.len())
+        {
+            "shows a partition without a leader or a full ISR".to_owned()
+        } else {
+            continue;
+        };
+        return Err(Failure::try_again(format!("{server} {missing}")));
+    }
+    Ok(())
+}
