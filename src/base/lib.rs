@@ -37,6 +37,8 @@ pub mod escape;
 #[doc(hidden)]
 pub mod roles;
 #[doc(hidden)]
+pub mod status_note;
+#[doc(hidden)]
 pub mod table;
 
 #[doc(hidden)]

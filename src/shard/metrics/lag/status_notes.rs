@@ -1,12 +1,11 @@
 //! The notes that qualify a group's status: why it is unknown, and where the group is stuck.
 //!
-//! `GroupStatus` and `GroupActivity` are released, exhaustive types, so these facts travel as
-//! notes, which consoles of earlier releases show as they are. `thalweg_console`'s `status_notes`
-//! parses them: change their wording only together with it.
+//! `StatusNote` words those that the console parses.
 
 use std::sync::Arc;
 
 use thalweg_base::activity::TopicLag;
+use thalweg_base::status_note::StatusNote;
 use thalweg_base::{Span, WallMs};
 use thalweg_log::Offset;
 
@@ -61,7 +60,7 @@ impl Evidence<'_> {
         } else {
             return None;
         };
-        Some(format!("The status is unknown: {why}."))
+        Some(StatusNote::Unknown { why: why.into() }.to_string())
     }
 }
 
@@ -86,9 +85,13 @@ impl StuckPartitions {
     pub fn notes(&self, lags: &[TopicLag]) -> Vec<String> {
         let is_listed = |it: &&StuckPartition| lags.iter().any(|lag| lag.topic == it.topic);
         let named = self.longest.iter().filter(is_listed).map(|it| {
-            let (topic, partition, offset) = (&it.topic, it.partition, it.offset.0);
-            let waited = rounded(it.waited.0 / Span::seconds(60).0);
-            format!("Stuck on {topic}-{partition} at offset {offset} for at least {waited}.")
+            let note = StatusNote::Stuck {
+                topic: it.topic.clone(),
+                partition: it.partition,
+                offset: it.offset.0,
+                waited: rounded(it.waited.0 / Span::seconds(60).0),
+            };
+            note.to_string()
         });
         let mut notes: Vec<String> = named.collect();
         if notes.len() < self.count {
@@ -154,10 +157,13 @@ mod tests {
         let notes = stuck.notes(&[lag(1, None)]);
 
         let total = "In all, it is stuck on 11 partitions.";
-        assert_eq!(
-            notes[0],
-            "Stuck on t-11 at offset 20 for at least 11 minutes."
-        );
+        let longest = StatusNote::Stuck {
+            topic: "t".into(),
+            partition: 11,
+            offset: 20,
+            waited: "11 minutes".to_owned(),
+        };
+        assert_eq!(notes[0], longest.to_string());
         assert_eq!(notes[NAMED_MAX..], [total]);
         assert_eq!(stuck.notes(&[]), [total]);
     }
