@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::cause::not_found;
 use crate::failures::connection_failure;
 use crate::{
     ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, address_of, metadata_request,
@@ -61,8 +62,8 @@ impl Client {
                 id => format!("{id} (node {})", numbers.of(id)),
             });
             let ids: Vec<String> = ids.collect();
-            return Err(Failure::failed(format!(
-                "there is no broker {id}; there are {}",
+            return Err(not_found(format!(
+                "broker {id}; there are {}",
                 ids.join(", ")
             )));
         };

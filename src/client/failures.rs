@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
+use crate::cause::rejected;
 use crate::responses::Entries;
 use crate::{ClientError, Connection, Connector, Failure};
 use thalweg_wire::ErrorCode;
@@ -51,7 +52,6 @@ impl Connector {
 
     pub(crate) fn rejection(&self, code: i16, message: Option<&str>, what: &str) -> Failure {
         let error = ErrorCode::from_i16(code);
-        let name = error.map_or("an unknown error", ErrorCode::name);
         let denial = error.is_some_and(is_denial).then(|| self.missing_acl());
         let advice = error.and_then(|it| self.interface.choose(next_step(it), console_step(it)));
         let details = [message, denial.as_deref(), advice];
@@ -61,7 +61,7 @@ impl Connector {
         } else {
             format!(": {}", details.join("; "))
         };
-        let message = format!("{what}: {name} ({code}){suffix}");
+        let message = rejected(what, code) + &suffix;
         if error.is_some_and(is_transient) {
             Failure::try_again(message)
         } else {

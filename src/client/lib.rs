@@ -16,6 +16,7 @@
 //! Those block, and `nonblocking` talks to many brokers at once. Both route by `leaders`, retry by
 //! `retry`, build their messages with `requests`, and read them with `responses`.
 
+mod cause;
 mod client;
 mod connector;
 mod failures;
@@ -66,6 +67,8 @@ use thalweg_wire::StrBytes;
 
 pub use admin::Admin;
 pub use bootstrap::first_answer;
+#[doc(hidden)]
+pub use cause::{Cause, cause_of, not_found};
 pub use client::Client;
 pub use cluster::{Cluster, METADATA_AGE_MAX, Round};
 pub use compat::Leaders;

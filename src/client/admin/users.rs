@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Admin;
+use crate::cause::not_found;
 use crate::{Client, Failure, requests, shown, text};
 use thalweg_access::Secret;
 use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, Mechanism, ScramMechanism};
@@ -55,8 +56,8 @@ impl Admin {
         }
         let user = shown(name);
         if !has_existed {
-            return Err(Failure::failed(format!(
-                "there is no user {user}; `thalweg user list` shows the existing users"
+            return Err(not_found(format!(
+                "user {user}; `thalweg user list` shows the existing users"
             )));
         }
         Ok(())

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::network::{Channel, Peer, Side};
 use super::tasks::{Context, check_code};
+use crate::cause::hidden_by_acl;
 use crate::{RoutingTable, metadata_request, requests};
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
@@ -177,15 +178,17 @@ impl Topology {
             )));
         }
         if topic.is_hidden() && name.ends_with('*') {
+            let hidden = hidden_by_acl(format!("the ACLs of {side} may hide topics among {name}"));
             return Err(Failure::failed(format!(
-                "the ACLs of {side} may hide topics among {name} (TOPIC_AUTHORIZATION_FAILED); \
-                 allow Read and DescribeConfigs on all of them, or select fewer with --topics"
+                "{hidden}; allow Read and DescribeConfigs on all of them, or select fewer with \
+                 --topics"
             )));
         }
         if topic.is_hidden() {
+            let hidden = hidden_by_acl(format!("an ACL of {side} hides {name}"));
             return Err(Failure::failed(format!(
-                "an ACL of {side} hides {name} (TOPIC_AUTHORIZATION_FAILED); allow Read and \
-                 DescribeConfigs on it, or leave it out with --topics or --exclude"
+                "{hidden}; allow Read and DescribeConfigs on it, or leave it out with --topics or \
+                 --exclude"
             )));
         }
         check_code(

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::Timing;
 use super::network::{Call, CallError, CallId, Network, Notice, Peer, Reply, time_left};
 use crate::Retry;
+use crate::cause::failed_with;
 use crate::responses::Entries;
 use thalweg_base::failure::{Failure, UNAVAILABLE};
 use thalweg_base::{Span, Ticks};
@@ -296,15 +297,11 @@ pub fn check_code(
 
 pub(super) fn rejection(code: i16, message: Option<&str>, what: impl std::fmt::Display) -> Failure {
     let known = ErrorCode::from_i16(code);
-    let name = known.map_or(format!("error {code}"), |it| it.name().to_owned());
     let detail = message.filter(|it| !it.is_empty());
     let detail = detail.map(|it| format!(" ({it})")).unwrap_or_default();
     let needs = known.and_then(needed_permissions);
     let needs = needs.map(|it| format!("; the mirror's user needs {it}"));
-    let message = format!(
-        "{what} failed with {name}{detail}{}",
-        needs.unwrap_or_default()
-    );
+    let message = failed_with(what, code) + &detail + &needs.unwrap_or_default();
     let is_transient = |it: ErrorCode| it.is_retriable() || it == ErrorCode::BrokerNotAvailable;
     if known.is_some_and(is_transient) {
         Failure::try_again(message)

@@ -11,9 +11,8 @@ use thalweg_wire::ErrorCode;
 
 use super::api_error;
 use super::body::{Body, invalid};
-use super::errors::has_error;
-use thalweg_client::Admin;
 use thalweg_client::admin::users::{PASSWORD_BYTES_MAX, check_name, mechanism_name};
+use thalweg_client::{Admin, Cause, cause_of};
 
 const ACL_FIELDS: [&str; 7] = [
     "principal",
@@ -59,7 +58,7 @@ pub(super) fn remove_user(body: &Body, admin: &Admin) -> Result<Value, ApiError>
 
 pub(super) fn acls(admin: &Admin) -> Result<Value, ApiError> {
     let acls = match admin.describe_acls(&[]) {
-        Err(failure) if has_error(&failure.message, ErrorCode::SecurityDisabled) => None,
+        Err(failure) if cause_of(&failure) == Cause::Broker(ErrorCode::SecurityDisabled) => None,
         other => Some(other.map_err(api_error)?),
     };
     let rows: Value = acls.iter().flatten().map(row).collect();

@@ -2,7 +2,7 @@
 
 use crate::api::ApiError;
 use thalweg_base::failure::{CONFIG, Failure, TRY_AGAIN};
-use thalweg_client::LOGIN_FAILED;
+use thalweg_client::{Cause, cause_of};
 use thalweg_wire::ErrorCode;
 
 /// The errors of the broker that are no plain 400.
@@ -18,25 +18,21 @@ const STATUSES: [(ErrorCode, u16, &str); 9] = [
     (ErrorCode::UnknownServerError, 503, "unavailable"),
 ];
 
-/// Chooses the status for a failure. A `Failure` has the broker's error only in its message, as
-/// `Connector::check` words it.
+/// Chooses the status for a failure.
 pub(crate) fn api_error(failure: Failure) -> ApiError {
+    let cause = cause_of(&failure);
     let Failure { message, code } = failure;
-    match code {
-        CONFIG if message.contains(LOGIN_FAILED) => return crate::login_required(),
-        CONFIG | TRY_AGAIN => return ApiError::unavailable(message),
-        _ => {}
+    if cause == Cause::LoginFailed {
+        return crate::login_required();
     }
-    match STATUSES.iter().find(|it| has_error(&message, it.0)) {
+    if matches!(code, CONFIG | TRY_AGAIN) {
+        return ApiError::unavailable(message);
+    }
+    match STATUSES.iter().find(|it| cause == Cause::Broker(it.0)) {
         Some((_, status, code)) => ApiError::new(*status, code, message),
-        None if message.starts_with("there is no ") => ApiError::not_found(message),
+        None if cause == Cause::NotFound => ApiError::not_found(message),
         None => ApiError::bad_request(message),
     }
-}
-
-/// Returns whether a failure's message reports `error`.
-pub(super) fn has_error(message: &str, error: ErrorCode) -> bool {
-    message.contains(&format!(": {} ({})", error.name(), error.code()))
 }
 
 #[cfg(test)]

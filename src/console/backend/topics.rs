@@ -12,21 +12,20 @@ use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceRe
 use super::api_error;
 use super::body::{Body, exact, invalid};
 use super::configs::{self, Requested};
-use super::errors::has_error;
 use super::mirror::{self, check_not_mirrored};
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::TopicCounts;
 use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::admin::durability::Durability;
 use thalweg_client::admin::partition_stats::Logs;
-use thalweg_client::{Admin, shown};
+use thalweg_client::{Admin, Cause, cause_of, not_found, shown};
 
 /// Returns the topic's partitions and configs, and the number of its partitions.
 pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Failure> {
     let started = Instant::now();
     let mut client = admin.connect()?;
     let reply = client.describe_topics(Some(name))?;
-    let absent = || Failure::failed(format!("there is no topic {}", shown(name)));
+    let absent = || not_found(format!("topic {}", shown(name)));
     let topic = reply.topics.first().ok_or_else(absent)?;
     let numbers = client.node_numbers();
     let nodes = |ids: &[BrokerId]| Vec::from_iter(ids.iter().map(|id| numbers.of(id.0)));
@@ -104,7 +103,7 @@ pub(super) fn empty(name: &str, body: &Body, admin: &Admin) -> Result<Value, Api
     body.check_confirmed(name, "this deletes all records of the topic")?;
     check_not_mirrored(name, "emptying it", admin)?;
     let starts = admin.empty_topic(name).map_err(|mut failure| {
-        if has_error(&failure.message, ErrorCode::PolicyViolation) {
+        if cause_of(&failure) == Cause::Broker(ErrorCode::PolicyViolation) {
             failure.message += ": a topic can be emptied only if its cleanup.policy has delete";
         }
         api_error(failure)

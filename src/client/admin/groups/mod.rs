@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::Admin;
+use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::responses::Entries;
 use crate::{Coordinator, Failure, NEWEST, member, requests, shown};
@@ -127,8 +128,8 @@ fn describe_any(coordinator: &mut Coordinator) -> Result<GroupDescription, Failu
             return Ok(found);
         }
     }
-    Err(Failure::failed(format!(
-        "there is no group {}; 'thalweg group list' shows the existing groups",
+    Err(not_found(format!(
+        "group {}; 'thalweg group list' shows the existing groups",
         shown(&coordinator.group_id())
     )))
 }

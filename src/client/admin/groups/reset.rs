@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Admin, Offsets, shares};
+use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::member::{self, GroupMember};
 use crate::{EARLIEST, Failure, Interface, LATEST};
@@ -137,8 +138,8 @@ impl<'r> OffsetReset<'r> {
         let exists = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
         if let Some(absent) = only.iter().find(|number| !exists(number)) {
             let place = interface.choose("`thalweg topic describe`", "the topic's page");
-            return Err(Failure::failed(format!(
-                "there is no partition {topic}:{absent}; {place} shows the existing partitions"
+            return Err(not_found(format!(
+                "partition {topic}:{absent}; {place} shows the existing partitions"
             )));
         }
         earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
