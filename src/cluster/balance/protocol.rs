@@ -62,9 +62,10 @@ pub struct SizePage {
 }
 
 impl SizePage {
-    /// Adds the state of the shard's disk. `percent` is the value of `log.retention.disk.percent`.
+    /// Adds the state of the shard's disk. `percent` is the value of `log.retention.disk.percent`,
+    /// which is off unless it is positive.
     pub fn with_disk(mut self, space: Option<DiskSpace>, percent: Option<i64>) -> Self {
-        let percent = percent.and_then(|it| u64::try_from(it).ok());
+        let percent = percent.filter(|it| *it > 0).map(i64::unsigned_abs);
         self.free_bytes = space.map(|it| it.usable.0);
         self.bytes_to_mark = space.zip(percent).map(|(space, percent)| {
             let above_mark = space.total.0.div_ceil(100) * 100u64.saturating_sub(percent);

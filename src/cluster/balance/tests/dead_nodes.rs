@@ -177,6 +177,18 @@ fn the_distance_to_the_mark_is_known_only_if_the_key_is_set() {
 }
 
 #[test]
+fn a_disk_percent_of_zero_is_off_and_not_a_mark() {
+    let space = DiskSpace {
+        usable: ByteCount(300),
+        total: ByteCount(1_000),
+    };
+
+    let page = SizePage::default().with_disk(Some(space), Some(0));
+
+    assert_eq!((page.free_bytes, page.bytes_to_mark), (Some(300), None));
+}
+
+#[test]
 fn an_operators_cordon_ignores_the_marks() {
     let mut it = Controller::with_dead_node(4);
     it.bytes_to_mark = Some(0);
