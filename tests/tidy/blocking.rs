@@ -17,7 +17,7 @@ const BLOCKING: &str = "fs:: File::open File::create File::options OpenOptions::
 /// The paths whose code no core runs. Cores call into `server` only through `security` and the log.
 const NOT_ON_CORES: &str = "src/cli/ src/client/ src/console/ src/load/ src/runtime/probe/ \
     src/runtime/conformance src/runtime/real/rig.rs src/runtime/shadow.rs src/runtime/screen.rs \
-    src/runtime/process.rs src/runtime/terminal.rs src/server/";
+    src/runtime/process.rs src/runtime/terminal.rs src/server/ src/protobuf-build/";
 const ON_CORES: [&str; 2] = ["src/server/security/", "src/server/logs/"];
 
 /// The other files with such calls: how many lines have one, and why no event loop waits there.

@@ -72,6 +72,9 @@ const MODULES: &[(&str, &str)] = &[
     ),
 ];
 
+/// The crates in `src` that only serve the build, and are not modules of the program.
+const BUILD_CRATES: &[&str] = &["features", "protobuf-build"];
+
 /// The modules that implement drivers.
 const SYSTEM_MODULES: &[&str] = &["runtime", "glommio"];
 /// Identifiers that only they may use.
@@ -113,7 +116,10 @@ const TOP: &[&str] = &[
 fn modules_use_only_their_allowed_dependencies() {
     let mut violations = Vec::new();
     for source in rust_files("src") {
-        let Some(module) = source.module() else {
+        let Some(module) = source
+            .module()
+            .filter(|it| !BUILD_CRATES.contains(&it.as_str()))
+        else {
             continue;
         };
         let Some((_, allowed)) = MODULES.iter().find(|(name, _)| *name == module) else {

@@ -87,6 +87,7 @@ fn every_dependency_is_used() {
     }
 
     let mut violations = Vec::new();
+    code.retain(|folder, _| manifests[*folder]["package"]["name"].as_str() != Some(FEATURES_CRATE));
     for (folder, code) in code {
         for (name, _) in dependencies(&manifests[folder]) {
             let in_code = name.replace('-', "_");
