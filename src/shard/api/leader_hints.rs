@@ -28,18 +28,8 @@ const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 const FETCH_HINTS_VERSION: i16 = 16;
 
 impl Shard {
-    /// Responds to a completed Produce, or delays the response until `send_refusals`.
-    pub(super) fn conclude_produce(&mut self, call: Box<ProduceCall>) {
-        if self.awaits_new_leader(&call) {
-            let until = self.turn.now.ticks + REFUSAL_WAIT_MAX;
-            return self.requests.refusals.push((until, call));
-        }
-        self.reply_to_produce(&call);
-        self.requests.spare_produces.put(call);
-    }
-
     /// Returns true if a rejected partition's new leader may not know of its election yet.
-    fn awaits_new_leader(&self, call: &ProduceCall) -> bool {
+    pub(super) fn awaits_new_leader(&self, call: &ProduceCall) -> bool {
         let Some(cluster) = &self.cluster else {
             return false;
         };
@@ -51,6 +41,12 @@ impl Shard {
             let set = location.and_then(|it| it.set);
             set.is_some_and(|set| cluster.replicator.awaits_leader(set))
         })
+    }
+
+    /// Delays the response to a Produce until `send_refusals`.
+    pub(super) fn delay_refusal(&mut self, call: Box<ProduceCall>) {
+        let until = self.turn.now.ticks + REFUSAL_WAIT_MAX;
+        self.requests.refusals.push((until, call));
     }
 
     /// Sends the delayed Produce responses whose new leaders have taken over. Runs once per turn.

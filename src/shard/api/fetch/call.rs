@@ -6,21 +6,25 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::api::error::ApiError;
-use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
+use crate::clients::Clients;
+use crate::message::{FetchPart, FetchedPart, Message, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::reservation::Reservation;
+use crate::timers::Token;
+use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::FETCH_BATCHES_MAX;
+use thalweg_base::stages::Stage;
 use thalweg_base::{IdMap, ShardId, Span, Ticks};
 use thalweg_cluster::{Topic, Uuid};
-use thalweg_log::Isolation;
+use thalweg_log::{Isolation, LogError};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 
-use super::kept::{KeptId, LogOffsets};
+use super::kept::{KeptFetches, KeptId, LogOffsets};
 use super::owners::{OwnerFetch, Owners};
 use super::racks::ClientRack;
-use super::sessions::{Session, SessionId, SessionTopic};
+use super::sessions::{Session, SessionId, SessionTopic, Sessions};
 use super::slab::PartId;
 use super::unprocessed::Unread;
 
@@ -247,6 +251,71 @@ impl FetchCall {
         // Once a size limit has been hit, waiting for `min_bytes` is pointless.
         let is_enough = found.bytes >= self.bytes_min || found.bytes > 0 && found.more > 0;
         self.deadline <= now || found.failed > 0 || is_enough
+    }
+
+    /// Begins the stage "mesh", unless the read of another owner has begun it.
+    #[inline]
+    pub(super) fn time_read(&self, clients: &mut Clients, now: Ticks) {
+        let timing = clients.timing(self.context.connection, self.context.slot);
+        if let Some(timing) = timing.filter(|it| it.stage() != Stage::Mesh) {
+            timing.enter(Stage::Mesh, now);
+        }
+    }
+
+    /// Notes that an owner has waited for its disk, and charges the longest such wait once all
+    /// owners have answered.
+    #[inline]
+    pub(super) fn time_result(
+        &mut self,
+        clients: &mut Clients,
+        from: ShardId,
+        disk: Span,
+        parts: &[(PartIndex, Result<FetchedPart, LogError>)],
+        now: Ticks,
+    ) {
+        let Some(timing) = clients.timing(self.context.connection, self.context.slot) else {
+            return;
+        };
+        self.longest_read = self.longest_read.max(disk);
+        let mut owners = self.owners.iter();
+        if owners.all(|(owner, state)| !state.is_reading || *owner == from) {
+            timing.charge(Stage::Disk, std::mem::take(&mut self.longest_read), now);
+        }
+        let mut with_records = parts.iter();
+        let found = with_records.find(|it| it.1.as_ref().is_ok_and(|it| !it.batches.is_empty()));
+        if let Some((part_index, _)) = found.or(parts.first()) {
+            let (name, id) = &self.topics[self.parts[part_index.0 as usize].topic];
+            timing.set_topic(name, *id);
+        }
+    }
+
+    /// Records in the session or the kept fetch that `owner` is about to read and watch `parts`.
+    pub(super) fn note_watched(
+        &self,
+        owner: ShardId,
+        parts: &[FetchPart],
+        sessions: &mut Sessions,
+        kept: &mut KeptFetches,
+    ) {
+        if let Some(kept) = self.kept.and_then(|id| kept.get_mut(id)) {
+            kept.on_reading(owner, parts);
+        }
+        if let Some(cursor) = &self.session
+            && let Some(session) = sessions.get_mut(cursor.id)
+        {
+            for part in parts {
+                session.set_location(cursor.parts[part.place.0 as usize], owner, part.stream);
+            }
+        }
+    }
+
+    /// Cancels the waits that the fetch has registered with owning shards.
+    pub(super) fn cancel_waits(&self, turn: &mut Turn, token: Token) {
+        for (owner, state) in self.owners.iter() {
+            if state.waits {
+                turn.send(*owner, Message::Unwatch { token });
+            }
+        }
     }
 }
 

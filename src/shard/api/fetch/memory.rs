@@ -16,18 +16,9 @@ use thalweg_wire::messages::TopicName;
 use super::call::Part;
 
 impl Shard {
-    /// Reads a fetch's next slice from one owning shard, at once or when there is memory for it.
-    #[inline]
-    pub(super) fn read_from_owner(&mut self, token: Token, owner: ShardId) {
-        let is_tight = self.clients.connections.reply_memory.is_tight();
-        if !(is_tight && self.pause_read(token, owner)) {
-            self.send_read(token, owner);
-        }
-    }
-
     /// Queues a read if it must wait for memory, and returns whether it did. The fetch treats a
     /// paused read as an outstanding one.
-    fn pause_read(&mut self, token: Token, owner: ShardId) -> bool {
+    pub(super) fn pause_read(&mut self, token: Token, owner: ShardId) -> bool {
         let memory = &mut self.clients.connections.reply_memory;
         if !memory.must_wait() {
             return false;

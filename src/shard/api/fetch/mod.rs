@@ -34,9 +34,7 @@ use crate::api::queries::PARTS_PER_REQUEST;
 use crate::clients::Clients;
 use crate::connection::Connection;
 use crate::machine::Shard;
-use crate::message::{
-    FetchPart, FetchedPart, Message, PartIndex, RequestContext, Results, ShardFetch, Wait,
-};
+use crate::message::{FetchedPart, Message, RequestContext, Results, ShardFetch, Wait};
 use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
@@ -56,12 +54,11 @@ use thalweg_wire::{ErrorCode, RequestHeader, fetch_reply};
 
 pub use call::FetchCall;
 use call::{FetchTotals, SessionCursor};
-use kept::KeptFetches;
 use memory::first_batch_max;
 use owners::Owners;
 use racks::ClientRack;
 use reply::ReplyBuilder;
-use sessions::Sessions;
+use slices::LongFetch;
 use unprocessed::Unread;
 
 /// The first version whose clients support zstd (KIP-110).
@@ -226,6 +223,15 @@ impl Shard {
         is_small || self.requests.calls.fetched_parts() + parts <= limits.waiting_partitions
     }
 
+    /// Reads a fetch's next slice from one owning shard, at once or when there is memory for it.
+    #[inline]
+    fn read_from_owner(&mut self, token: Token, owner: ShardId) {
+        let is_tight = self.clients.connections.reply_memory.is_tight();
+        if !(is_tight && self.pause_read(token, owner)) {
+            self.send_read(token, owner);
+        }
+    }
+
     /// Requests the next slice of partitions from one owning shard, with a wait if the fetch is
     /// below `min_bytes`. With watches, each partition is read once and again when it changes.
     fn send_read(&mut self, token: Token, owner: ShardId) {
@@ -337,6 +343,35 @@ impl Shard {
         match repeating {
             Some(owner) => self.read_from_owner(token, owner),
             None => self.continue_fetch(token),
+        }
+    }
+
+    /// Completes the fetch if possible. Otherwise requests its remaining partitions, in a later
+    /// turn if the fetch is large.
+    fn continue_fetch(&mut self, token: Token) {
+        self.try_complete_fetch(token);
+        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
+            return;
+        };
+        if !call.is_idle() {
+            return;
+        }
+        call.apply_early_wakeups();
+        let is_due = call.session.as_ref().is_some_and(|cursor| {
+            let session = self.requests.sessions.get(cursor.id);
+            session.is_some_and(|session| cursor.is_due(session))
+        });
+        let now = self.turn.now.ticks;
+        if !call.is_scanning() && !call.has_unsent() && !is_due && call.changed.is_empty() {
+            return self.clients.enter_stage(&call.context, Stage::Wait, now);
+        }
+        self.clients.enter_stage(&call.context, Stage::Queue, now);
+        if !call.is_scanning() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {
+            return self.read_next_slice(token);
+        }
+        if !call.is_queued {
+            call.is_queued = true;
+            self.requests.long.fetches.push_back(LongFetch::Read(token));
         }
     }
 
@@ -465,73 +500,6 @@ impl Clients {
     pub(super) fn forget_waiting(&mut self, client: ConnectionId, token: Token) {
         if let Some(client) = self.connections.get_mut(client) {
             client.waiting_fetches.retain(|other| *other != token);
-        }
-    }
-}
-
-impl FetchCall {
-    /// Begins the stage "mesh", unless the read of another owner has begun it.
-    #[inline]
-    fn time_read(&self, clients: &mut Clients, now: Ticks) {
-        let timing = clients.timing(self.context.connection, self.context.slot);
-        if let Some(timing) = timing.filter(|it| it.stage() != Stage::Mesh) {
-            timing.enter(Stage::Mesh, now);
-        }
-    }
-
-    /// Notes that an owner has waited for its disk, and charges the longest such wait once all
-    /// owners have answered.
-    #[inline]
-    fn time_result(
-        &mut self,
-        clients: &mut Clients,
-        from: ShardId,
-        disk: Span,
-        parts: &[(PartIndex, Result<FetchedPart, LogError>)],
-        now: Ticks,
-    ) {
-        let Some(timing) = clients.timing(self.context.connection, self.context.slot) else {
-            return;
-        };
-        self.longest_read = self.longest_read.max(disk);
-        let mut owners = self.owners.iter();
-        if owners.all(|(owner, state)| !state.is_reading || *owner == from) {
-            timing.charge(Stage::Disk, std::mem::take(&mut self.longest_read), now);
-        }
-        let mut with_records = parts.iter();
-        let found = with_records.find(|it| it.1.as_ref().is_ok_and(|it| !it.batches.is_empty()));
-        if let Some((part_index, _)) = found.or(parts.first()) {
-            let (name, id) = &self.topics[self.parts[part_index.0 as usize].topic];
-            timing.set_topic(name, *id);
-        }
-    }
-
-    /// Records in the session or the kept fetch that `owner` is about to read and watch `parts`.
-    fn note_watched(
-        &self,
-        owner: ShardId,
-        parts: &[FetchPart],
-        sessions: &mut Sessions,
-        kept: &mut KeptFetches,
-    ) {
-        if let Some(kept) = self.kept.and_then(|id| kept.get_mut(id)) {
-            kept.on_reading(owner, parts);
-        }
-        if let Some(cursor) = &self.session
-            && let Some(session) = sessions.get_mut(cursor.id)
-        {
-            for part in parts {
-                session.set_location(cursor.parts[part.place.0 as usize], owner, part.stream);
-            }
-        }
-    }
-
-    /// Cancels the waits that the fetch has registered with owning shards.
-    pub(super) fn cancel_waits(&self, turn: &mut Turn, token: Token) {
-        for (owner, state) in self.owners.iter() {
-            if state.waits {
-                turn.send(*owner, Message::Unwatch { token });
-            }
         }
     }
 }

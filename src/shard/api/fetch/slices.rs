@@ -49,35 +49,6 @@ impl Shard {
         }
     }
 
-    /// Completes the fetch if possible. Otherwise requests its remaining partitions, in a later
-    /// turn if the fetch is large.
-    pub(super) fn continue_fetch(&mut self, token: Token) {
-        self.try_complete_fetch(token);
-        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
-            return;
-        };
-        if !call.is_idle() {
-            return;
-        }
-        call.apply_early_wakeups();
-        let is_due = call.session.as_ref().is_some_and(|cursor| {
-            let session = self.requests.sessions.get(cursor.id);
-            session.is_some_and(|session| cursor.is_due(session))
-        });
-        let now = self.turn.now.ticks;
-        if !call.is_scanning() && !call.has_unsent() && !is_due && call.changed.is_empty() {
-            return self.clients.enter_stage(&call.context, Stage::Wait, now);
-        }
-        self.clients.enter_stage(&call.context, Stage::Queue, now);
-        if !call.is_scanning() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {
-            return self.read_next_slice(token);
-        }
-        if !call.is_queued {
-            call.is_queued = true;
-            self.requests.long.fetches.push_back(LongFetch::Read(token));
-        }
-    }
-
     /// Requests the next slice from the owners, unless a read is still outstanding.
     pub(super) fn read_next_slice(&mut self, token: Token) {
         if !matches!(self.requests.calls.get_mut(token), Some(Call::Fetch(it)) if it.is_idle()) {

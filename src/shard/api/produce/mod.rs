@@ -190,6 +190,15 @@ impl Shard {
         }
     }
 
+    /// Responds to a completed Produce, unless its leader hints must wait for a new leader.
+    fn conclude_produce(&mut self, call: Box<ProduceCall>) {
+        if self.awaits_new_leader(&call) {
+            return self.delay_refusal(call);
+        }
+        self.reply_to_produce(&call);
+        self.requests.spare_produces.put(call);
+    }
+
     /// Appends batches if this shard is their owner, and otherwise sends them there.
     #[inline]
     fn append_on(
