@@ -10,6 +10,7 @@
 mod blocks;
 mod container;
 mod generated;
+mod headline;
 mod image;
 mod outputs;
 mod security;
@@ -20,7 +21,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::loadgen;
-use blocks::{Block, readme, spans, split, table};
+use blocks::{Block, readme, spans, split};
 use session::Session;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -228,26 +229,6 @@ fn a_broker_runs_with_the_example_configuration_file() {
     // Three days, and 50 GiB.
     for value in ["259200000", "53687091200"] {
         assert!(configs.contains(value), "{configs}");
-    }
-}
-
-#[test]
-fn the_results_on_the_first_screen_are_in_the_generated_table() {
-    let readme = readme();
-    let cells = table(&readme, "## Performance").concat();
-    let (opening, _) = readme.split_once("```").expect("a block");
-    let words: Vec<&str> = opening.split([' ', '\n', '*', ',', ';']).collect();
-
-    let figures = words
-        .windows(2)
-        .filter(|it| ["M", "k", "ms"].contains(&it[1].trim_end_matches('.')));
-    let figures: Vec<String> = figures.map(|it| it.join(" ")).collect();
-
-    assert!(figures.len() >= 3, "{figures:?}");
-    for figure in figures {
-        let figure = figure.trim_end_matches('.');
-        let median = format!("{figure} (");
-        assert!(cells.iter().any(|it| it.starts_with(&median)), "{figure}");
     }
 }
 

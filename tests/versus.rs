@@ -261,7 +261,10 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
     let head = "before\n| | Thalweg | Thalweg, relaxed | Kafka |\n";
     assert!(after.starts_with(head), "{after}");
     assert!(after.ends_with("\n\nafter\n"), "{after}");
-    for row in ["| 50,000 records/s: ", "| highest rate with 64 KiB batches"] {
+    for row in [
+        "consumer, 50,000 records/s |",
+        "| highest rate with 64 KiB batches",
+    ] {
         assert!(after.contains(row), "{after}");
     }
     assert!(!page.join("pipeline-throughput.svg").exists());

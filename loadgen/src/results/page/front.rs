@@ -1,4 +1,6 @@
 //! Generates the benchmark table in the project's README from the latest runs.
+//!
+//! A cell has one median. Its range and the warnings of its runs are on the results page.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -7,9 +9,10 @@ use std::path::Path;
 use super::{PICTURE, SWEEP, Session, session, table};
 use crate::broker_spec::{RELAXED, THALWEG};
 use crate::comparison::{
-    BROKER_CORES, Comparison, Figure, P99, PARTITION_REPLAY, PARTITION_REPLAY_BYTES, RECORDS,
-    Spread, TOPIC_REPLAY,
+    BROKER_CORES, Comparison, END_TO_END_P99, Figure, PARTITION_REPLAY, PARTITION_REPLAY_BYTES,
+    RECORDS, TOPIC_REPLAY,
 };
+use crate::presets::REPLAY;
 use crate::report::{Overload, with_shared_cores};
 
 /// The start of the table's first line. The table ends before the first line that is no row.
@@ -18,14 +21,13 @@ const TITLES: [&str; 4] = ["", "Thalweg", "Thalweg, relaxed", "Kafka"];
 const BROKERS: [&str; 3] = [THALWEG, RELAXED, "kafka"];
 /// The start of the paragraph after the table, which is one line.
 const CAPTION: &str = "Measured: ";
-/// The mark of a cell whose runs have warnings.
-const MARK: &str = "†";
+const PAGE_LINK: &str = "[results page](loadgen/results/README.md)";
 
 struct Row {
     about: &'static str,
     preset: &'static str,
-    /// The figures of each cell.
-    figures: &'static [(Figure, Unit)],
+    figure: Figure,
+    unit: Unit,
 }
 
 #[derive(Clone, Copy)]
@@ -36,51 +38,66 @@ enum Unit {
     Plain(&'static str),
 }
 
-const LATENCY_AND_CORES: &[(Figure, Unit)] = &[
-    (P99, Unit::Microseconds),
-    (BROKER_CORES, Unit::Plain("cores")),
-];
-
 const ROWS: &[Row] = &[
     Row {
-        about: "5,000 records/s: end-to-end p99, CPU",
+        about: "p99 from producer to consumer, 5,000 records/s",
         preset: "pipeline-5k",
-        figures: LATENCY_AND_CORES,
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
     },
     Row {
-        about: "50,000 records/s: end-to-end p99, CPU",
+        about: "p99 from producer to consumer, 50,000 records/s",
         preset: "pipeline",
-        figures: LATENCY_AND_CORES,
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
     },
     Row {
-        about: "200,000 records/s: end-to-end p99, CPU",
+        about: "p99 from producer to consumer, 200,000 records/s",
         preset: "pipeline-200k",
-        figures: LATENCY_AND_CORES,
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
     },
     Row {
-        about: "50,000 records/s by Apache's Java client: end-to-end p99, CPU",
+        about: "p99 from producer to consumer, 50,000 records/s, Java client",
         preset: "pipeline-java",
-        figures: LATENCY_AND_CORES,
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
     },
     Row {
-        about: "cold replay of one partition: time, disk reads; of all 64: time",
-        preset: crate::presets::REPLAY,
-        figures: &[
-            (PARTITION_REPLAY, Unit::Plain("ms")),
-            (PARTITION_REPLAY_BYTES, Unit::Plain("bytes per byte")),
-            (TOPIC_REPLAY, Unit::Plain("ms")),
-        ],
+        about: "broker's CPU at 50,000 records/s",
+        preset: "pipeline",
+        figure: BROKER_CORES,
+        unit: Unit::Plain("cores"),
     },
     Row {
-        about: "highest rate with 64 KiB batches: records/s",
+        about: "cold replay of one partition",
+        preset: REPLAY,
+        figure: PARTITION_REPLAY,
+        unit: Unit::Plain("ms"),
+    },
+    Row {
+        about: "disk reads in that replay",
+        preset: REPLAY,
+        figure: PARTITION_REPLAY_BYTES,
+        unit: Unit::Plain("bytes per byte"),
+    },
+    Row {
+        about: "cold replay of 64 partitions",
+        preset: REPLAY,
+        figure: TOPIC_REPLAY,
+        unit: Unit::Plain("ms"),
+    },
+    Row {
+        about: "highest rate with 64 KiB batches, in records/s",
         preset: "two-million",
-        figures: &[(RECORDS, Unit::PerSecond)],
+        figure: RECORDS,
+        unit: Unit::PerSecond,
     },
 ];
 
-/// Returns the presets of the table's rows.
+/// Returns the presets of the table's rows, each once.
 pub fn headline_presets() -> impl Iterator<Item = &'static str> {
-    ROWS.iter().map(|it| it.preset)
+    BTreeSet::from_iter(ROWS.iter().map(|it| it.preset)).into_iter()
 }
 
 /// Returns `readme` with its first table regenerated from the runs in `directory`, and adds the
@@ -132,14 +149,17 @@ fn write_table(directory: &Path, out: &mut String) -> Result<(), String> {
     }
     // Thalweg's column always stays, because the next update finds the table by it.
     table::write(&TITLES, &rows, 2, out);
-    let _ = write!(out, "\n{CAPTION}{}.", conditions(&sessions));
-    if rows.iter().flatten().any(|it| it.ends_with(MARK)) {
-        let _ = write!(
-            out,
-            " {MARK} These runs have [warnings](loadgen/results/README.md)."
-        );
-    }
-    out.push('\n');
+    let mut reports = sessions.iter().flat_map(|it| &it.reports);
+    let details = if reports.all(|it| it.warnings().is_empty()) {
+        "the ranges"
+    } else {
+        "the ranges, and warnings about some runs"
+    };
+    let conditions = conditions(&sessions);
+    let _ = writeln!(
+        out,
+        "\n{CAPTION}{conditions}. The {PAGE_LINK} has {details}."
+    );
     Ok(())
 }
 
@@ -150,7 +170,7 @@ impl Row {
         cells
     }
 
-    /// Formats a broker's figures, or a dash if the broker did not take part.
+    /// Formats a broker's median, or a dash if the broker did not take part.
     fn cell(&self, session: &Session, broker: &str) -> String {
         let reports = || session.reports.iter().filter(|it| it.broker_name == broker);
         let prefix = format!("{broker}: ");
@@ -162,39 +182,23 @@ impl Row {
             return overload.to_string();
         }
         let comparison = Comparison::new(session.brokers(), session.baseline());
-        let text = |&(figure, unit): &(Figure, Unit)| {
-            Some(unit.format(comparison.values(broker, figure)?))
-        };
-        let texts: Vec<String> = self.figures.iter().filter_map(text).collect();
-        if texts.is_empty() {
-            "-".to_owned()
-        } else if reports().all(|it| it.warnings().is_empty()) {
-            texts.join(", ")
-        } else {
-            format!("{} {MARK}", texts.join(", "))
-        }
+        let spread = comparison.values(broker, self.figure);
+        spread.map_or_else(|| "-".to_owned(), |it| self.unit.format(it.median))
     }
 }
 
 impl Unit {
-    /// Formats the median with about three significant digits, and the range if the rounds differ.
-    fn format(self, spread: Spread) -> String {
+    /// Formats a value with about three significant digits.
+    fn format(self, value: f64) -> String {
         let (divisor, suffix) = match self {
-            Self::PerSecond if spread.median >= 1e6 => (1e6, "M"),
+            Self::PerSecond if value >= 1e6 => (1e6, "M"),
             Self::PerSecond => (1e3, "k"),
             Self::Microseconds => (1e3, "ms"),
             Self::Plain(suffix) => (1.0, suffix),
         };
-        let [min, median, max] = [spread.min, spread.median, spread.max].map(|it| {
-            let value = it / divisor;
-            let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
-            format!("{value:.decimals$}")
-        });
-        if min == max {
-            format!("{median} {suffix}")
-        } else {
-            format!("{median} {suffix} ({min} to {max})")
-        }
+        let value = value / divisor;
+        let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+        format!("{value:.decimals$} {suffix}")
     }
 }
 
@@ -227,6 +231,7 @@ fn kafka_of(session: &Session) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::PresetResults;
     use super::*;
 
     #[test]
@@ -244,14 +249,27 @@ mod tests {
     }
 
     #[test]
+    fn the_results_page_has_the_figure_of_every_row() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("results");
+
+        for row in ROWS {
+            let results = PresetResults::read(&directory, row.preset).unwrap();
+            let page_rows = results.expect(row.preset).rows();
+
+            let is_shown = page_rows.iter().any(|it| it[1] == row.figure.name);
+            assert!(is_shown, "{}", row.about);
+        }
+    }
+
+    #[test]
     fn a_file_without_the_table_is_refused() {
         assert!(update_readme("# Thalweg\n", Path::new(".")).is_err());
     }
 
     #[test]
     fn rates_have_up_to_three_significant_digits() {
-        let texts = [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0]
-            .map(|it| Unit::PerSecond.format(Spread::of(vec![it]).unwrap()));
+        let texts =
+            [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0].map(|it| Unit::PerSecond.format(it));
         assert_eq!(texts, ["10.2 M", "2.78 M", "184 k", "15.7 k"]);
     }
 }

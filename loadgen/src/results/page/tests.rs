@@ -242,7 +242,7 @@ fn the_readme_names_the_conditions_of_all_its_rows() {
     let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
 
     assert!(readme.contains("2026-01-01 or 2026-02-02, "), "{readme}");
-    assert!(readme.ends_with("; on shared cores.\n"), "{readme}");
+    assert!(readme.contains("; on shared cores. "), "{readme}");
 }
 
 #[test]
@@ -339,12 +339,16 @@ fn pipeline(name: &str, change: impl FnOnce(&mut serde_json::Value)) -> (String,
 }
 
 #[test]
-fn the_pipeline_leads_with_medians_and_ranges_and_without_empty_columns() {
+fn the_readme_has_one_median_in_a_cell_and_links_to_the_ranges() {
     let (readme, page) = pipeline("page-pipeline", |_| {});
 
-    let cells = "| 10.0 ms (9.00 to 12.0), 1.00 cores | 20.0 ms (18.0 to 24.0), 2.00 cores |\n";
     assert!(readme.starts_with("| | Thalweg | Kafka |\n"), "{readme}");
-    assert!(readme.contains(cells), "{readme}");
+    for cells in ["| 10.0 ms | 20.0 ms |\n", "| 1.00 cores | 2.00 cores |\n"] {
+        assert!(readme.contains(cells), "{readme}");
+    }
+    let link = "(loadgen/results/README.md) has the ranges.\n";
+    assert!(readme.ends_with(link), "{readme}");
+    assert!(page.contains("| 10,000 [9,000 .. 12,000] |"), "{page}");
     assert!(page.contains("---|\n| pipeline | end-to-end p99"), "{page}");
 }
 
@@ -358,15 +362,13 @@ fn an_overloaded_broker_has_no_latency_and_no_ratio_in_readme_and_page() {
 }
 
 #[test]
-fn steal_time_is_marked_in_the_readme_and_explained_on_the_page() {
+fn steal_time_is_announced_below_the_table_and_explained_on_the_page() {
     let (readme, page) = pipeline("page-steal", |it| {
         it["conditions"]["steal_share"] = 0.1.into()
     });
 
-    assert!(
-        readme.contains("1.00 cores |") && readme.contains("2.00 cores † |"),
-        "{readme}"
-    );
+    assert!(readme.contains("| 10.0 ms | 20.0 ms |\n"), "{readme}");
+    assert!(readme.ends_with("warnings about some runs.\n"), "{readme}");
     assert!(page.contains("10 % of CPU time was steal time"), "{page}");
 }
 
