@@ -13,8 +13,9 @@ use crate::metrics::MetricsSample;
 
 /// The default limit of the warm-up.
 pub const SECONDS_MAX: f64 = 120.0;
-/// A client program cannot extend its warm-up. This much is enough for `pipeline` on two shards.
-const FIXED_SECONDS: f64 = 55.0;
+/// A client program cannot extend its warm-up. On two shards, `pipeline` has needed up to 66 s,
+/// and `pipeline-5k` 76 s.
+const FIXED_SECONDS: f64 = 80.0;
 /// Zeroing has stopped if none was seen for this long.
 const ZEROING_QUIET_SECONDS: f64 = 3.0;
 
