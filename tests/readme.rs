@@ -6,12 +6,14 @@
 //! untested can be added. `shell` blocks need several machines or root, so only the arguments of
 //! their `thalweg` commands are checked. `security` also runs the first one of its page.
 //! A `console` block has one command and its output, which `outputs` compares with the real one.
+//! `loadgen_output` does that for the load generator.
 
 mod blocks;
 mod container;
 mod generated;
 mod headline;
 mod image;
+mod loadgen_output;
 mod outputs;
 mod security;
 mod session;
@@ -123,6 +125,7 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             }
             "shell" => examples.unexecuted.extend(block.commands()),
             "console" if outputs::is_compared(block) => {}
+            "console" if loadgen_output::parse(block).is_some() => {}
             "mermaid" => {}
             // A diagram.
             "text" if block.text.contains('┌') => {}
