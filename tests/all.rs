@@ -18,6 +18,7 @@ mod inspect;
 mod metrics;
 mod readme;
 mod released_types;
+mod run_command;
 mod secure_init;
 mod serve;
 mod terminal;

@@ -160,12 +160,12 @@ class SecuredCluster(Cluster):
         topics = [NewTopic(name, partitions, len(self.nodes)) for name in names]
         for created in self.admin.create_topics(topics).values():
             created.result(TIMEOUT_S)
-        self.until("the topics have leaders", lambda: self.record_counts(names))
+        self.until("the topics have leaders", lambda: self.record_counts(names, partitions))
 
-    def record_counts(self, topics):
+    def record_counts(self, topics, partitions=PARTITIONS):
         """Returns the number of records of each topic, or None if a leader did not answer."""
         latest = {TopicPartition(topic, partition): OffsetSpec.latest()
-                  for topic in topics for partition in range(PARTITIONS)}
+                  for topic in topics for partition in range(partitions)}
         counts = dict.fromkeys(topics, 0)
         try:
             # librdkafka would keep using the leaders that it has cached.

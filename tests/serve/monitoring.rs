@@ -58,6 +58,8 @@ fn every_metric_of_the_dashboard_and_the_rules_is_served() {
     run("topic create orders");
     nodes.produce(0, 3);
     run("group reset-offsets g --topic orders --to-earliest --execute");
+    // The age that fits is served only with this key. Records this new are never deleted.
+    run("config set --all-brokers log.retention.disk.percent=1");
     let addresses = nodes.ports[2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
 
     let printed = print("dashboard") + &print("rules");
