@@ -1,10 +1,12 @@
 //! The flags of `thalweg run`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, ValueHint};
 
+use crate::Failure;
 use crate::scratch::parse_nodes;
 use thalweg_cluster::check_topic_name;
 use thalweg_server::values::byte_count::parse_setting;
@@ -45,6 +47,20 @@ pub struct Run {
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     #[arg(value_hint = ValueHint::CommandWithArguments)]
     pub(super) command: Vec<OsString>,
+}
+
+impl Run {
+    /// Checks what clap cannot, because it parses one value at a time.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let mut names = BTreeSet::new();
+        match self.topics.iter().find(|it| !names.insert(&it.name)) {
+            Some(topic) => Err(Failure::usage(format!(
+                "--topic names {} twice",
+                topic.name
+            ))),
+            None => Ok(()),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -40,6 +40,7 @@ pub fn run(options: &Run) -> Result<u8, Failure> {
     if options.supervise {
         return supervise(&options.command);
     }
+    options.check()?;
     run_beside_brokers(options).map_err(|failure| Failure {
         code: RUN_FAILED,
         ..failure
