@@ -16,9 +16,10 @@ const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 28] = [
+const PAGES: [&str; 29] = [
     "README.md",
     "src/docs/install.md",
+    "src/docs/testing.md",
     "src/docs/kubernetes.md",
     "src/docs/upgrading.md",
     "src/docs/compatibility.md",

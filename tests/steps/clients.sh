@@ -15,6 +15,7 @@ step shares       ci        60 shared java 'members of a share group divide a to
 step pythons      ci        90 shared python 'kafka-python and aiokafka'
 step go_clients   ci        90 shared go 'franz-go and Sarama, with overlapping rebalances'
 step mixed_calls  ci        90 shared python,java,go 'clients mix their other calls into their work, with default settings'
+step run_faults   ci        60 alone  python,pytest,java,go 'under the faults of thalweg run, only idempotent producers pass'
 step kafkajs      ci        60 shared kafkajs 'kafkajs, with overlapping groups'
 step missing      ci        30 shared python 'unsupported requests fail at once and do not hang'
 step rdkafka      rotating 300 shared - 'rdkafka for Rust produces and consumes'
@@ -178,6 +179,13 @@ step_mixed_calls() {
         --client java classic,consumer "$java Mixed" && return
     log_ends "$SCRATCH"/*.log
     return 1
+}
+
+# Without the other jars, Java does not spend seconds of CPU to set up logging.
+step_run_faults() {
+    local jars=("$TOOL_JARS"/{kafka-clients,slf4j-api}-*.jar)
+    with_go "$CACHE/venv/bin/python" -B tests/nodes/run_faults.py "$TARGET/tests/thalweg" \
+        "$SCRATCH" "$SEED" "$CACHE/venv/bin/pytest" "$TARGET/tests/java:${jars[0]}:${jars[1]}"
 }
 
 step_kafkajs() { with_broker kafkajs {}; }

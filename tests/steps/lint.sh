@@ -23,7 +23,8 @@ step_format() {
 }
 
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
-    tests/nodes/{dead_node,mixed_calls}.py loadgen/cross_check_pipeline.py benches/tail_causes.py)
+    tests/nodes/{dead_node,mixed_calls,run_faults}.py tests/clients/test_failover.py
+    loadgen/cross_check_pipeline.py benches/tail_causes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py tests/nodes/tiered_*.py
@@ -55,7 +56,8 @@ step_shell_lint() {
 }
 
 step_go_lint() {
-    (cd tests/clients/go && go_tool vet ./security ./reader ./mixed ./fixed_rate) || return 1
+    (cd tests/clients/go && go_tool vet ./security ./reader ./mixed ./fixed_rate ./failover) ||
+        return 1
     # To vet this one file, Go would compile the whole Collector.
     ! "$(go_tool env GOROOT)/bin/gofmt" -d tests/clients/collector tests/engine/drivers | grep .
 }

@@ -26,6 +26,7 @@ is_available() { # a need of a step
         release) cmp -s "$TARGET"/{release,tests}/thalweg ;;
         python) "$CACHE/venv/bin/python" -c \
             'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
+        pytest) [ -x "$CACHE/venv/bin/pytest" ] ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
         eslint) [ -d "$CACHE/eslint" ] && have node ;;
@@ -93,6 +94,7 @@ install_python() {
     fi
     "$CACHE/venv/bin/python" -c 'import google.protobuf, jsonschema' 2>/dev/null ||
         twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[json,protobuf]' || return 1
+    is_available pytest || twice "$CACHE/venv/bin/pip" install -q 'pytest==9.2.*' || return 1
     [ -x "$CACHE/venv/bin/mypy" ] ||
         twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*' 'mypy==2.5.*'
 }
@@ -159,9 +161,11 @@ install_go() {
 }
 
 # Go's modules in the cache, at the versions of go.sum, by the Go that is there.
-go_tool() {
+go_tool() { with_go go "$@"; }
+
+with_go() { # a command that calls `go`
     GOTOOLCHAIN=local GOFLAGS='-modcacherw -buildvcs=false' GOMODCACHE=$CACHE/go/modules \
-        GOCACHE=$CACHE/go/build PATH=$CACHE/go-$GO_VERSION/bin:$PATH go "$@"
+        GOCACHE=$CACHE/go/build PATH=$CACHE/go-$GO_VERSION/bin:$PATH "$@"
 }
 
 is_at_least() { printf '%s\n' "$@" | sort -VC; } # the version, what is there
@@ -259,10 +263,12 @@ has_no_simulator() { # a program
     ! grep 'thalweg_runtime::sim::' "$SCRATCH/symbols" || { echo "$1 has the simulator"; return 1; }
 }
 
+# The test program is built only to fill Go's cache, so that a later `go test` only links.
 build_clients() {
     mkdir -p "$TARGET/tests/java" || return 1
     ! is_available java || javac -cp "$TOOL_JARS/*:$APPLICATIONS/*" -d "$TARGET/tests/java" \
         tests/clients/java/*.java || return 1
     ! have go || (cd tests/clients/go && go_tool build -o "$TARGET/tests/go/" ./franz ./sarama \
-        ./writer ./reader ./transaction_writer ./members ./mixed ./security)
+        ./writer ./reader ./transaction_writer ./members ./mixed ./security &&
+        go_tool test -c -o "$TARGET/tests/go/" ./failover)
 }
