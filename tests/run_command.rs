@@ -3,7 +3,9 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::symlink;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -92,7 +94,7 @@ fn the_command_gets_the_input_the_output_and_a_ready_cluster_with_its_topics() {
     for nodes in [1, 3] {
         let runs = Runs::new();
         let script = r#"[ "$KAFKA_BOOTSTRAP_SERVERS" = "$THALWEG_BOOTSTRAP_SERVER" ] &&
-            $THALWEG cluster status --check >/dev/null && $THALWEG produce one &&
+            $THALWEG cluster status --check >/dev/null && $THALWEG produce one >/dev/null 2>&1 &&
             $THALWEG consume one --from-beginning --until-end &&
             $THALWEG topic describe orders --output json && echo "$KAFKA_BOOTSTRAP_SERVERS""#;
         let flags = format!("--nodes {nodes} --topic orders:6 --topic one");
@@ -140,6 +142,7 @@ fn failures_of_run_itself_have_the_exit_codes_of_env_and_name_their_cause() {
         ("-- no-such-program", 127, "cannot run no-such-program"),
         ("-- /dev/null", 126, "cannot run /dev/null"),
         ("--override num.partitions=x -- true", 125, "num.partitions"),
+        ("--override listen=localhost:1 -- true", 2, "set listeners"),
         ("--topic a:1 --topic a:2 -- true", 2, "twice"),
         ("--topic a:0 -- true", 2, "orders:6"),
         ("--topic a/b:1 -- true", 2, "topic name"),
@@ -172,7 +175,7 @@ fn a_broker_that_dies_by_itself_fails_the_run() {
 
     system::kill(broker.expect("a broker").0);
 
-    read_until(&mut lines, "node 1 ended by itself");
+    read_until(&mut lines, "node 1 ended unexpectedly");
     assert_eq!(await_code(&mut child), Some(125));
     assert_eq!(runs.processes(), []);
 }
@@ -211,6 +214,52 @@ fn the_command_reads_the_terminal_and_gets_each_ctrl_c_once() {
 }
 
 #[test]
+fn a_signal_to_the_process_group_reaches_the_command_once() {
+    let runs = Runs::new();
+    // Signals are forwarded in order, so a copy of SIGINT would arrive before SIGTERM.
+    let script = "trap 'echo interrupt' INT; trap 'exit 0' TERM; echo ready; \
+        while :; do sleep 0.01; done";
+    let (mut child, mut lines) = runs.start("", script);
+    read_until(&mut lines, "ready");
+
+    system::interrupt_group(child.id());
+    read_until(&mut lines, "interrupt");
+    system::terminate(child.id());
+
+    assert_eq!(lines.filter(|it| it == "interrupt").count(), 0);
+    assert_eq!(await_code(&mut child), Some(0));
+}
+
+#[test]
+fn ctrl_c_reaches_a_command_in_another_process_group_and_then_ends_the_run_by_sigint() {
+    let runs = Runs::new();
+    let script = "exec setsid sh -c 'echo ready; exec sleep 600'";
+    let (mut child, mut lines) = runs.start("", script);
+    read_until(&mut lines, "ready");
+
+    system::interrupt_group(child.id());
+
+    let status = wait_for("the end of the run", || child.try_wait().expect("ours"));
+    assert_eq!(status.signal(), Some(libc::SIGINT));
+    assert_eq!(runs.processes(), []);
+}
+
+#[test]
+fn the_port_of_a_killed_node_stays_reserved() {
+    let runs = Runs::new();
+    let flags = "--topic t:1 --fault kill --every 100ms";
+    let (mut child, mut lines) = runs.start(flags, "echo $KAFKA_BOOTSTRAP_SERVERS; cat");
+    let address = read_until(&mut lines, "127.0.0.1:").parse::<SocketAddr>();
+    read_until(&mut lines, "killed");
+
+    let lock = UdpSocket::bind(address.expect("an address"));
+
+    assert!(lock.is_err(), "another run could take the port");
+    drop(child.stdin.take());
+    assert_eq!(await_code(&mut child), Some(0));
+}
+
+#[test]
 fn a_killed_run_leaves_no_process_and_the_next_run_removes_its_files() {
     let runs = Runs::new();
     let script = "setsid sleep 600 & (sleep 600 &); echo ready; sleep 600";
@@ -240,7 +289,7 @@ fn a_run_removes_neither_the_files_of_a_running_one_nor_others_of_a_similar_name
     for directory in [&notes, &target] {
         fs::create_dir(directory).expect("a directory");
     }
-    let marker = target.join("removed-by-thalweg-run");
+    let marker = target.join("scratch-of-thalweg-run");
     fs::write(&marker, "").expect("a file");
     symlink(&target, runs.0.path("thalweg-run-link")).expect("a link");
     let before = runs.files();
@@ -285,7 +334,7 @@ fn write_under_faults(nodes: u16, fault: &str, verb: &str, seed: u64) -> Vec<Str
 fn records_survive_each_fault_and_a_seed_repeats_its_partitions() {
     let killed = write_under_faults(1, "kill", "killed", 7);
 
-    assert_eq!(write_under_faults(3, "restart", "stopped", 7), killed);
+    assert_eq!(write_under_faults(3, "restart", "terminated", 7), killed);
     assert_ne!(write_under_faults(3, "pause", "paused", 8), killed);
 }
 

@@ -1,7 +1,8 @@
 //! What `demo` and `run` share: the command lines of scratch brokers on loopback ports, and the
 //! waits for such a cluster.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use super::Failure;
 
 /// How long the creation of a topic in a new cluster is retried.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+const PORT_ATTEMPTS_MAX: usize = 100;
 
 /// Parses `--nodes`. Two nodes are not offered, since they cannot survive a failure.
 pub(super) fn parse_nodes(text: &str) -> Result<u16, String> {
@@ -28,7 +30,12 @@ pub(super) fn this_program() -> Result<Command, Failure> {
     let path = std::env::current_exe().map_err(|error| {
         Failure::failed(format!("cannot find the path of this program: {error}"))
     })?;
-    Ok(Command::new(path))
+    // A rebuild or an upgrade may have replaced the file. The link still leads to this program, but
+    // the process would be named "exe".
+    match path.exists() {
+        true => Ok(Command::new(path)),
+        false => Ok(Command::new("/proc/self/exe")),
+    }
 }
 
 /// Returns the command of a broker that works on any file system.
@@ -42,9 +49,9 @@ pub(super) fn serve(directory: &Path, listen: &str) -> Result<Command, Failure> 
 /// The flags of a broker that shares the machine with others. Without the second, every broker
 /// would pin its thread to the first CPU.
 pub(super) const SMALL_BROKER: [&str; 3] = [
-    "--cores=1",
+    "--override=cores=1",
     "--override=cpu.pinning.enable=false",
-    "--cache-bytes=64MiB",
+    "--override=cache.bytes=64MiB",
 ];
 
 /// Returns the flags that make a broker the member `node` of the cluster `peers`.
@@ -52,11 +59,34 @@ pub(super) fn member_flags(node: u16, peers: &str) -> [String; 2] {
     [format!("--node-id={node}"), format!("--peers={peers}")]
 }
 
-/// Returns `count` free loopback addresses.
-pub(super) fn free_addresses(count: u16) -> Result<Vec<String>, Failure> {
-    let found = probe::free_ports(count.into())
-        .map_err(|error| Failure::unavailable(format!("no port is free: {error}")))?;
-    Ok(found.iter().map(SocketAddr::to_string).collect())
+/// Free loopback addresses, which no other scratch cluster takes while this value exists.
+///
+/// A TCP port is free before its broker starts and while it restarts. So the UDP port of the same
+/// number serves as a lock, which the kernel releases however this process ends.
+pub(super) struct Ports {
+    pub addresses: Vec<String>,
+    _locks: Vec<UdpSocket>,
+}
+
+impl Ports {
+    pub(super) fn reserve(count: u16) -> Result<Self, Failure> {
+        let reserve = || {
+            // Each call returns other ports.
+            let found = probe::free_ports(count.into())?;
+            Ok(Self {
+                _locks: found
+                    .iter()
+                    .map(UdpSocket::bind)
+                    .collect::<Result<_, _>>()?,
+                addresses: found.iter().map(SocketAddr::to_string).collect(),
+            })
+        };
+        let mut reserved: io::Result<Self> = reserve();
+        for _ in 1..PORT_ATTEMPTS_MAX {
+            reserved = reserved.or_else(|_| reserve());
+        }
+        reserved.map_err(|error| Failure::unavailable(format!("no port is free: {error}")))
+    }
 }
 
 /// Calls `create` until it succeeds. Right after the last broker registers, the replica sets may

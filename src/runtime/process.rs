@@ -15,9 +15,10 @@ pub struct Signal(i32);
 impl Signal {
     pub const KILL: Self = Self(libc::SIGKILL);
     pub const TERMINATE: Self = Self(libc::SIGTERM);
+    pub const INTERRUPT: Self = Self(libc::SIGINT);
     pub const STOP: Self = Self(libc::SIGSTOP);
     pub const CONTINUE: Self = Self(libc::SIGCONT);
-    /// Makes `supervise` kill its command. Nothing else sends this signal.
+    /// Makes `supervise` kill its command. The death of its parent sends this signal too.
     pub const ABORT_SUPERVISED: Self = Self(libc::SIGPWR);
 
     /// Sends this signal to a child that has not been waited for, and so still has its id. Returns
@@ -25,6 +26,26 @@ impl Signal {
     pub fn send_to(self, child: u32) -> bool {
         // SAFETY: no memory is passed.
         unsafe { libc::kill(child as libc::pid_t, self.0) == 0 }
+    }
+
+    /// Tells the process `supervisor`, which runs `supervise`, to pass this signal to its command.
+    pub fn forward_through(self, supervisor: u32) {
+        self.as_request().send_to(supervisor);
+    }
+
+    /// Returns the real-time signal that stands for this one in `forward_through`. The supervisor
+    /// could not tell this signal itself from a copy that its whole process group has received.
+    fn as_request(self) -> Self {
+        Self(libc::SIGRTMIN() + self.0)
+    }
+
+    /// Ends this process by this signal, which `Interrupts` has blocked.
+    pub fn end_process(self) {
+        // SAFETY: the set outlives the call.
+        unsafe {
+            libc::raise(self.0);
+            libc::pthread_sigmask(libc::SIG_UNBLOCK, &SignalSet::of([self]).0, null_mut());
+        }
     }
 
     /// Returns the exit code that a shell reports for a process that this signal has ended.
@@ -42,80 +63,104 @@ pub fn exit_code(status: ExitStatus) -> u8 {
 }
 
 /// The signals with which people and programs interrupt a command.
-const INTERRUPTS: [i32; 6] = [
-    libc::SIGHUP,
-    libc::SIGINT,
-    libc::SIGQUIT,
-    libc::SIGTERM,
-    libc::SIGUSR1,
-    libc::SIGUSR2,
+const INTERRUPTS: [Signal; 6] = [
+    Signal(libc::SIGHUP),
+    Signal(libc::SIGINT),
+    Signal(libc::SIGQUIT),
+    Signal(libc::SIGTERM),
+    Signal(libc::SIGUSR1),
+    Signal(libc::SIGUSR2),
 ];
+const CHILD_ENDED: Signal = Signal(libc::SIGCHLD);
 
-/// A signal that this process has received.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Interrupt {
-    pub signal: Signal,
-    /// Whether a key of the terminal caused it. The whole process group has then received it.
-    pub is_from_keyboard: bool,
-}
+/// How long a forwarded signal waits for a copy to the whole process group. `timeout` signals its
+/// child first, and then the group.
+const GROUP_SIGNAL_WAIT: Duration = Duration::from_millis(50);
 
-/// Receives interrupts as values instead of being ended by them.
-pub struct Interrupts(libc::sigset_t);
+struct SignalSet(libc::sigset_t);
 
-impl Interrupts {
-    /// Blocks the interrupts in this thread and in those that it starts later. A signal that is
-    /// ignored, as under `nohup`, stays ignored.
-    pub fn block() -> Self {
-        // SAFETY: all zero is a valid `sigset_t` and `sigaction`, and both are valid for writes.
+impl SignalSet {
+    fn of(signals: impl IntoIterator<Item = Signal>) -> Self {
+        // SAFETY: all zero is the empty `sigset_t`, and it is valid for writes.
         unsafe {
             let mut set: libc::sigset_t = zeroed();
-            for signal in INTERRUPTS {
-                let mut action: libc::sigaction = zeroed();
-                libc::sigaction(signal, std::ptr::null(), &mut action);
-                if action.sa_sigaction != libc::SIG_IGN {
-                    libc::sigaddset(&mut set, signal);
-                }
+            for signal in signals {
+                libc::sigaddset(&mut set, signal.0);
             }
-            // If SIGCHLD were ignored, the kernel would discard the children's exit codes.
-            libc::signal(libc::SIGCHLD, libc::SIG_DFL);
-            libc::sigaddset(&mut set, libc::SIGCHLD);
-            libc::sigaddset(&mut set, Signal::ABORT_SUPERVISED.0);
-            libc::pthread_sigmask(libc::SIG_BLOCK, &set, null_mut());
             Self(set)
         }
     }
 
-    /// Waits for an interrupt. Returns `None` after `timeout`, or earlier if a child has ended.
-    pub fn wait(&self, timeout: Duration) -> Option<Interrupt> {
+    /// Takes one of these signals, which must be blocked. Returns `None` after `timeout`.
+    fn wait(&self, timeout: Duration) -> Option<Signal> {
         let timeout = libc::timespec {
             tv_sec: timeout.as_secs().min(i32::MAX as u64) as _,
             tv_nsec: timeout.subsec_nanos().into(),
         };
-        // SAFETY: all zero is a valid `siginfo_t`, and all three pointers outlive the call.
-        let (signal, code) = unsafe {
-            let mut info: libc::siginfo_t = zeroed();
-            let signal = libc::sigtimedwait(&self.0, &mut info, &timeout);
-            (signal, info.si_code)
-        };
-        (signal > 0 && signal != libc::SIGCHLD).then_some(Interrupt {
-            signal: Signal(signal),
-            is_from_keyboard: code == libc::SI_KERNEL
-                && matches!(signal, libc::SIGINT | libc::SIGQUIT),
+        // SAFETY: the set and the timeout outlive the call.
+        let signal = unsafe { libc::sigtimedwait(&self.0, null_mut(), &timeout) };
+        (signal > 0).then_some(Signal(signal))
+    }
+}
+
+/// Returns the signals that `supervise` waits for.
+fn supervisor_signals() -> impl Iterator<Item = Signal> {
+    let requests = INTERRUPTS.into_iter().map(Signal::as_request);
+    requests.chain([CHILD_ENDED, Signal::ABORT_SUPERVISED])
+}
+
+/// Receives interrupts as values instead of being ended by them.
+pub struct Interrupts(SignalSet);
+
+impl Interrupts {
+    /// Blocks the interrupts in this thread, and in the threads and the supervisor that it starts
+    /// later. A signal that is ignored, as under `nohup`, stays ignored.
+    pub fn block() -> Self {
+        let handled = || INTERRUPTS.into_iter().filter(|it| !is_ignored(*it));
+        let blocked = SignalSet::of(handled().chain(supervisor_signals()));
+        // SAFETY: the set outlives the call.
+        unsafe {
+            // If SIGCHLD were ignored, the kernel would discard the children's exit codes.
+            libc::signal(libc::SIGCHLD, libc::SIG_DFL);
+            libc::pthread_sigmask(libc::SIG_BLOCK, &blocked.0, null_mut());
+        }
+        Self(SignalSet::of(handled().chain([CHILD_ENDED])))
+    }
+
+    /// Waits for an interrupt. Returns `None` after `timeout`, or earlier if a child has ended.
+    pub fn wait(&self, timeout: Duration) -> Option<Signal> {
+        self.0.wait(timeout).filter(|it| *it != CHILD_ENDED)
+    }
+}
+
+fn is_ignored(signal: Signal) -> bool {
+    // SAFETY: all zero is a valid `sigaction`, and it is valid for writes.
+    unsafe {
+        let mut action: libc::sigaction = zeroed();
+        libc::sigaction(signal.0, std::ptr::null(), &mut action);
+        action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Makes the child of `command` start with no signal blocked.
+pub fn unblock_signals(command: &mut Command) -> &mut Command {
+    let none = SignalSet::of([]);
+    // SAFETY: the closure allocates nothing, and makes only an async-signal-safe call.
+    unsafe {
+        command.pre_exec(move || {
+            libc::sigprocmask(libc::SIG_SETMASK, &none.0, null_mut());
+            Ok(())
         })
     }
 }
 
 /// Makes the kernel kill the child of `command` when the thread that spawns it ends, even while the
-/// child is stopped. The child starts with no signal blocked.
+/// child is stopped.
 pub fn kill_with_parent(command: &mut Command) -> &mut Command {
     let parent = std::process::id();
     let prepare = move || {
-        // SAFETY: all zero is the empty `sigset_t`, and it outlives the call.
-        unsafe {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-            libc::sigprocmask(libc::SIG_SETMASK, &zeroed(), null_mut());
-        }
+        // SAFETY: no memory is passed.
+        unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) };
         match std::os::unix::process::parent_id() == parent {
             true => Ok(()),
             false => Err(io::Error::from_raw_os_error(libc::ESRCH)),
@@ -125,12 +170,12 @@ pub fn kill_with_parent(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(prepare) }
 }
 
-/// Runs `command` and forwards interrupts to it, until it ends, or the parent of this process ends
-/// or sends `Signal::ABORT_SUPERVISED`. Then kills all processes that the command has started, also
-/// those that have left its session. Returns the command's exit code.
+/// Runs `command` until it ends, or until the parent of this process ends or sends
+/// `Signal::ABORT_SUPERVISED`. Then kills all processes that the command has started, also those
+/// that have left its session. Returns the command's exit code.
 ///
 /// The calling process must have been started by `kill_with_parent`, and have no other child and no
-/// other thread.
+/// other thread. The command stays in its process group, so that it can use the terminal.
 ///
 /// # Errors
 /// The command cannot be started.
@@ -142,25 +187,44 @@ pub fn supervise(command: &mut Command) -> io::Result<u8> {
         libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1);
         libc::prctl(libc::PR_SET_PDEATHSIG, Signal::ABORT_SUPERVISED.0);
     }
-    let child = kill_with_parent(command).spawn()?.id();
-    // The command stays in the parent's process group, which may use the terminal. This process
-    // leaves it, to survive a kill of that group.
-    // SAFETY: no memory is passed.
-    unsafe { libc::setpgid(0, 0) };
+    if let Some(signal) = interrupts.wait(Duration::ZERO) {
+        return Ok(signal.exit_code());
+    }
+    let child = unblock_signals(kill_with_parent(command)).spawn()?.id();
+    let awaited = SignalSet::of(supervisor_signals());
     let code = loop {
         match reap(-1, libc::WNOHANG) {
             Some((ended, status)) if ended == child => break exit_code(status),
             Some(_) => continue,
             None => {}
         }
-        match interrupts.wait(Duration::MAX) {
-            Some(it) if it.signal == Signal::ABORT_SUPERVISED => break Signal::KILL.exit_code(),
-            Some(it) if !it.is_from_keyboard => _ = it.signal.send_to(child),
-            Some(_) | None => {}
+        let received = awaited.wait(Duration::MAX);
+        if received == Some(Signal::ABORT_SUPERVISED) {
+            break Signal::KILL.exit_code();
+        }
+        let mut interrupts = INTERRUPTS.into_iter();
+        if let Some(signal) = interrupts.find(|it| Some(it.as_request()) == received) {
+            forward(signal, child);
         }
     };
     kill_descendants();
     Ok(code)
+}
+
+/// Sends `signal` to `child`, unless the child has received it as a member of this process group,
+/// as from Ctrl-C. Many programs skip their cleanup at a second signal.
+fn forward(signal: Signal, child: u32) {
+    // Requests in quick succession are about one event, and count as one.
+    let requests = SignalSet::of([signal.as_request()]);
+    std::thread::sleep(GROUP_SIGNAL_WAIT);
+    while requests.wait(Duration::ZERO).is_some() {}
+    // A signal to the group is pending in this process too.
+    let was_for_group = SignalSet::of([signal]).wait(Duration::ZERO).is_some();
+    // SAFETY: no memory is passed.
+    let is_in_group = unsafe { libc::getpgid(child as libc::pid_t) == libc::getpgrp() };
+    if !(was_for_group && is_in_group) {
+        signal.send_to(child);
+    }
 }
 
 /// Kills one generation after the other: the children of a killed process become ours.

@@ -12,7 +12,7 @@ use crate::Failure;
 
 const PREFIX: &str = "thalweg-run-";
 const LOGS_PREFIX: &str = "thalweg-logs-";
-const MARKER: &str = "removed-by-thalweg-run";
+const MARKER: &str = "scratch-of-thalweg-run";
 
 /// A directory that is removed when this value is dropped.
 pub(super) struct Directory {
@@ -27,6 +27,8 @@ impl Directory {
     /// Creates a directory in `parent`, and removes those of this user's killed runs.
     pub(super) fn create(parent: &Path) -> Result<Self, Failure> {
         let create = || {
+            // The brokers would expand a relative path that starts with a tilde.
+            let parent = &std::path::absolute(parent)?;
             let id = format!("{:08x}", uuid::Uuid::new_v4().as_fields().0);
             let path = parent.join(format!("{PREFIX}{id}"));
             create_private(&path)?;

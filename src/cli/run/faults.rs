@@ -80,28 +80,29 @@ impl Injector {
         let Leader { partition, node } = &leaders[self.random.below(leaders.len() as u64) as usize];
         let (node, victim) = (*node, format!("node {node}, the leader of {partition}"));
         self.injected += 1;
+        let (signal, verb, length) = match self.fault {
+            Fault::Kill => (Signal::KILL, "killed", KILLED_FOR),
+            Fault::Restart => (Signal::TERMINATE, "terminated", Duration::ZERO),
+            Fault::Pause => (Signal::STOP, "paused", self.every),
+        };
         if self.fault == Fault::Pause {
-            nodes.signal(node, Signal::STOP);
-            self.print(&format!("paused {victim}"));
-            session.sleep(nodes, self.every)?;
+            nodes.signal(node, signal);
+            self.report(&format!("{verb} {victim}"));
+            session.sleep(nodes, length)?;
             nodes.signal(node, Signal::CONTINUE);
-            self.print(&format!("resumed node {node}"));
+            self.report(&format!("resumed node {node}"));
         } else {
-            let (signal, verb, down_for) = match self.fault {
-                Fault::Kill => (Signal::KILL, "killed", KILLED_FOR),
-                _ => (Signal::TERMINATE, "stopped", Duration::ZERO),
-            };
             nodes.stop(node, signal);
-            self.print(&format!("{verb} {victim}"));
+            self.report(&format!("{verb} {victim}"));
             session.await_exit(nodes, node)?;
-            session.sleep(nodes, down_for)?;
+            session.sleep(nodes, length)?;
             nodes.start(node)?;
-            self.print(&format!("started node {node}"));
+            self.report(&format!("started node {node}"));
         }
         session.await_healthy(nodes, &[])
     }
 
-    fn print(&self, action: &str) {
+    fn report(&self, action: &str) {
         let seconds = self.started.elapsed().as_secs_f64();
         print(&format!("{seconds:.1} s: {action}"));
     }

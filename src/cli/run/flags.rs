@@ -8,9 +8,22 @@ use clap::{Args, ValueEnum, ValueHint};
 
 use crate::Failure;
 use crate::scratch::parse_nodes;
+use thalweg_admin::{BrokerKey, Named};
 use thalweg_cluster::check_topic_name;
 use thalweg_server::values::byte_count::parse_setting;
 use thalweg_server::values::duration::parse_duration;
+
+/// The keys by which `run` finds its brokers and their files.
+const RESERVED_KEYS: [&str; 8] = [
+    "node.id",
+    "broker.id",
+    "listeners",
+    "advertised.listeners",
+    "listener.layout",
+    "controller.quorum.voters",
+    "log.dir",
+    "log.dirs",
+];
 
 /// Flags of `run`.
 #[derive(Args, Clone, Debug)]
@@ -19,11 +32,11 @@ pub struct Run {
     /// Number of brokers, 1 or 3.
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub(super) nodes: u16,
-    /// A topic to create, with a replica on each node; may be repeated.
+    /// A topic to create, with the default number of replicas; may be repeated.
     #[arg(long = "topic", value_name = "NAME:PARTITIONS", value_parser = parse_topic)]
     pub(super) topics: Vec<NewTopic>,
-    /// Set any broker config, such as auto.create.topics.enable=false; may be repeated.
-    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    /// Set a broker config, such as auto.create.topics.enable=false; may be repeated.
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
     pub(super) overrides: Vec<(String, String)>,
     /// Disturb the leader of a random partition, again and again, while the command runs.
     #[arg(long, value_enum, value_name = "FAULT")]
@@ -89,6 +102,17 @@ fn parse_topic(text: &str) -> Result<NewTopic, String> {
             partitions,
         }),
         _ => Err("write a name and a number of partitions, such as orders:6".to_owned()),
+    }
+}
+
+fn parse_override(text: &str) -> Result<(String, String), String> {
+    let (key, value) = parse_setting(text)?;
+    match BrokerKey::look_up(&key) {
+        Named::Key(found) if RESERVED_KEYS.contains(&found.name) => Err(format!(
+            "run chooses the brokers' ids, addresses and files; use 'thalweg serve' to set {}",
+            found.name
+        )),
+        _ => Ok((key, value)),
     }
 }
 

@@ -41,29 +41,31 @@ pub fn run(options: &Run) -> Result<u8, Failure> {
         return supervise(&options.command);
     }
     options.check()?;
-    run_beside_brokers(options).map_err(|failure| Failure {
+    let mut session = Session::new();
+    let code = run_beside_brokers(options, &mut session).map_err(|failure| Failure {
         code: RUN_FAILED,
         ..failure
-    })
+    })?;
+    session.end_if_interrupted(code);
+    Ok(code)
 }
 
-fn run_beside_brokers(options: &Run) -> Result<u8, Failure> {
-    let mut session = Session::new();
+fn run_beside_brokers(options: &Run, session: &mut Session) -> Result<u8, Failure> {
     let directory = Directory::create(&std::env::temp_dir())?;
     let mut nodes = Nodes::new(options, directory.path())?;
     let mut injector = Injector::new(options);
 
-    let end = match start(options, &mut session, &mut nodes) {
+    let end = match start(options, session, &mut nodes) {
         Ok(()) => match &mut injector {
-            Some(injector) => injector.run(&mut session, &mut nodes),
+            Some(injector) => injector.run(session, &mut nodes),
             None => session.await_end(&mut nodes),
         },
         Err(end) => end,
     };
 
-    let has_started = session.stop();
+    session.kill_command();
     nodes.kill_all();
-    if let Some(injector) = injector.filter(|_| has_started) {
+    if let Some(injector) = injector.filter(|_| session.has_started_command()) {
         injector.print_summary();
     }
     if !matches!(end, End::Exited(0) | End::Interrupted(_)) {

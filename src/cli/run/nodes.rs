@@ -9,7 +9,8 @@ use std::process::{Child, Stdio};
 use thalweg_runtime::process::{self, Signal};
 
 use super::Run;
-use crate::{Failure, scratch};
+use crate::Failure;
+use crate::scratch::{self, Ports};
 
 pub(super) struct Nodes {
     directory: PathBuf,
@@ -19,14 +20,16 @@ pub(super) struct Nodes {
     peers: Option<String>,
     overrides: Vec<(String, String)>,
     running: BTreeMap<u16, Child>,
-    /// The node that a fault has told to stop. The exit of any other is a failure.
-    stopping: Option<u16>,
+    /// The node that a fault has told to stop, and the signal. Any other exit is a failure.
+    stopping: Option<(u16, Signal)>,
+    _ports: Ports,
 }
 
 impl Nodes {
     /// Chooses the ports of the nodes, and starts none.
     pub(super) fn new(options: &Run, directory: &Path) -> Result<Self, Failure> {
-        let mut servers = scratch::free_addresses(2 * options.nodes)?;
+        let ports = Ports::reserve(2 * options.nodes)?;
+        let mut servers = ports.addresses.clone();
         let peers = servers.split_off(options.nodes.into());
         Ok(Self {
             directory: directory.to_owned(),
@@ -35,6 +38,7 @@ impl Nodes {
             overrides: options.overrides.clone(),
             running: BTreeMap::new(),
             stopping: None,
+            _ports: ports,
         })
     }
 
@@ -75,7 +79,7 @@ impl Nodes {
         serve.stdout(log.try_clone().map_err(failure)?).stderr(log);
         // Ctrl-C must not reach the brokers, because the command may need them for its cleanup.
         serve.process_group(0);
-        let child = process::kill_with_parent(&mut serve).spawn();
+        let child = process::unblock_signals(process::kill_with_parent(&mut serve)).spawn();
         let replaced = self.running.insert(node, child.map_err(failure)?);
         assert!(replaced.is_none(), "node {node} was started twice");
         Ok(())
@@ -91,31 +95,36 @@ impl Nodes {
 
     /// Sends a signal that ends the process.
     pub(super) fn stop(&mut self, node: u16, signal: Signal) {
-        self.stopping = Some(node);
+        self.stopping = Some((node, signal));
         self.signal(node, signal);
     }
 
     /// Forgets the nodes that have exited.
     ///
     /// # Errors
-    /// A node has exited that was not told to stop. The message has the last line of its log.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    /// A node has exited that was not told to stop, or has failed while it stopped.
+    pub(super) fn reap(&mut self) -> Result<(), Failure> {
         let mut running = self.running.iter_mut();
         let ended = running.find_map(|(node, child)| Some((*node, child.try_wait().ok()??)));
         let Some((node, status)) = ended else {
             return Ok(());
         };
         self.running.remove(&node);
-        if self.stopping.take() == Some(node) {
+        if let Some((_, signal)) = self.stopping.take_if(|it| it.0 == node)
+            && [0, signal.exit_code()].contains(&process::exit_code(status))
+        {
             // One SIGCHLD can stand for several exits.
-            return self.check();
+            return self.reap();
         }
-        let log = fs::read(self.log(node)).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        Err(Failure::failed(format!(
-            "node {node} ended by itself ({status}); its log ends with: {}",
-            log.lines().next_back().unwrap_or_default()
-        )))
+        let mut message = format!("node {node} ended unexpectedly ({status})");
+        // A broker that exits says why in its last line. One that is killed cannot.
+        if status.code().is_some()
+            && let Ok(log) = fs::read(self.log(node))
+            && let Some(line) = String::from_utf8_lossy(&log).lines().next_back()
+        {
+            message += &format!("; its log ends with: {line}");
+        }
+        Err(Failure::failed(message))
     }
 
     /// Kills all nodes. Their data is about to be deleted, so a clean stop would gain nothing.

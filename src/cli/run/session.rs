@@ -36,6 +36,7 @@ pub(super) struct Session {
     interrupts: Interrupts,
     /// The process that runs the command, and exits with its code.
     supervisor: Option<Child>,
+    has_received_sigint: bool,
 }
 
 impl Session {
@@ -44,6 +45,7 @@ impl Session {
         Self {
             interrupts: Interrupts::block(),
             supervisor: None,
+            has_received_sigint: false,
         }
     }
 
@@ -54,17 +56,27 @@ impl Session {
         Ok(())
     }
 
-    /// Kills the command if it still runs. Returns whether it has been started.
-    pub(super) fn stop(self) -> bool {
-        let Some(mut supervisor) = self.supervisor else {
-            return false;
-        };
-        if matches!(supervisor.try_wait(), Ok(None)) {
+    pub(super) fn has_started_command(&self) -> bool {
+        self.supervisor.is_some()
+    }
+
+    /// Kills the command if it still runs.
+    pub(super) fn kill_command(&mut self) {
+        if let Some(supervisor) = &mut self.supervisor
+            && matches!(supervisor.try_wait(), Ok(None))
+        {
             Signal::ABORT_SUPERVISED.send_to(supervisor.id());
             // An error means that there is nothing to wait for.
             let _ = supervisor.wait();
         }
-        true
+    }
+
+    /// Ends this process by SIGINT if that is what the exit code `code` stands for. After a plain
+    /// exit, a calling shell's loop would continue.
+    pub(super) fn end_if_interrupted(&self, code: u8) {
+        if self.has_received_sigint && code == Signal::INTERRUPT.exit_code() {
+            Signal::INTERRUPT.end_process();
+        }
     }
 
     pub(super) fn await_end(&mut self, nodes: &mut Nodes) -> End {
@@ -139,16 +151,16 @@ impl Session {
     /// Handles the next signal or exit of a child, or returns after `timeout`.
     fn poll(&mut self, nodes: &mut Nodes, timeout: Duration) -> Result<(), End> {
         let interrupt = self.interrupts.wait(timeout);
-        if let (Some(interrupt), None) = (interrupt, &self.supervisor) {
-            return Err(End::Interrupted(interrupt.signal));
+        self.has_received_sigint |= interrupt == Some(Signal::INTERRUPT);
+        if let (Some(signal), None) = (interrupt, &self.supervisor) {
+            return Err(End::Interrupted(signal));
         }
-        nodes.check()?;
+        nodes.reap()?;
         let Some(supervisor) = &mut self.supervisor else {
             return Ok(());
         };
-        // The terminal has sent its signals to the command too, which must not get them twice.
-        if let Some(interrupt) = interrupt.filter(|it| !it.is_from_keyboard) {
-            interrupt.signal.send_to(supervisor.id());
+        if let Some(signal) = interrupt {
+            signal.forward_through(supervisor.id());
         }
         match supervisor.try_wait() {
             Ok(None) => Ok(()),

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use crate::Failure;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
-use crate::{Failure, scratch};
+use crate::scratch::{self, Ports};
 use thalweg_client::{Connector, RetryPolicy, RoutingTable, lock};
 
 use super::TOPIC;
@@ -15,8 +16,8 @@ use super::TOPIC;
 pub struct Nodes {
     /// The running broker processes by node id. Killed and stopped nodes are removed.
     running: Mutex<BTreeMap<u16, BrokerProcess>>,
-    /// The value of `--peers`.
-    peers: String,
+    /// The addresses of `--peers`.
+    peers: Ports,
     /// The value of `--driver`, if any.
     driver: Option<String>,
 }
@@ -37,7 +38,7 @@ impl Nodes {
     ) -> Result<(Self, Vec<StartedNode>), Failure> {
         let nodes = Self {
             running: Mutex::default(),
-            peers: scratch::free_addresses(count)?.join(","),
+            peers: Ports::reserve(count)?,
             driver,
         };
         let started = (1..=count).map(|node| nodes.spawn(&mut lock(&nodes.running), node, printer));
@@ -62,7 +63,7 @@ impl Nodes {
     ) -> Result<StartedNode, Failure> {
         let (directory, peers) = (
             format!("thalweg-demo-{}-{node}", std::process::id()),
-            &self.peers,
+            &self.peers.addresses.join(","),
         );
         let driver = self.driver.as_deref();
         printer.print(&format!(
