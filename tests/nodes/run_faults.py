@@ -18,8 +18,8 @@ from harness import running
 
 TIMEOUT_S = 120
 #: With many more at once, two cores could not keep the nodes' heartbeats on time.
-CLUSTERS_MAX = 6
-VERBS = {"kill": "killed", "pause": "paused", "restart": "stopped"}
+CLUSTERS_MAX = 9
+VERBS = {"kill": "killed", "pause": "paused", "restart": "terminated"}
 GO_TESTS = {"idempotent": "Idempotent", "without_retries": "WithoutRetries"}
 
 
@@ -38,10 +38,11 @@ class Case:
 
 CLIENTS = ("pytest", "go", "java")
 CASES = [
-    *(Case(client, "idempotent", fault) for client in CLIENTS for fault in VERBS),
+    *(Case(client, "idempotent", fault) for client in CLIENTS for fault in ("kill", "pause")),
+    # A clean stop takes 5 s under franz-go, so a longer interval would leave time for few faults.
+    *(Case(client, "idempotent", "restart", "1s") for client in CLIENTS),
     *(Case(client, "without_retries") for client in CLIENTS),
-    # librdkafka and Java fail under a kill only if a request is in flight at that moment, and so
-    # does Java under a restart. librdkafka retries NOT_LEADER_OR_FOLLOWER whatever `retries` is.
+    # Whether a kill fails librdkafka or Java depends on its moment, and librdkafka passes restarts.
     # A pause catches a request every time, and this one exceeds the timeout in test_failover.py.
     Case("pytest", "without_retries", "pause", "5s", "TIMED_OUT"),
     Case("java", "without_retries", "pause", "5s", "NotLeaderOrFollower|NetworkException"),
@@ -70,9 +71,9 @@ class Runner:
         }[case.client]
 
     def passes(self, case: Case) -> bool:
-        faults = ["--fault", case.fault, "--every", case.every] if case.fault else []
+        faults = [f"--fault={case.fault}", f"--every={case.every}", f"--seed={self.seed}"]
         command = [self.thalweg, "run", "--nodes", "3", "--topic", "numbers:1",
-                   "--seed", self.seed, *faults, "--", *self.command(case)]
+                   *(faults if case.fault else []), "--", *self.command(case)]
         folder = Path(self.folder, str(case))
         folder.mkdir()
         log = folder / "output"
