@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use thalweg_client::{Connector, RetryPolicy};
+use thalweg_client::{Admin, Connector, RetryPolicy};
 use thalweg_runtime::probe;
 
 use super::Failure;
@@ -102,10 +102,10 @@ pub(super) fn retry_creation<T>(create: impl Fn() -> Result<T, Failure>) -> Resu
 }
 
 /// Checks that each of `servers` lists all of them and all `topics`, and shows every partition with
-/// a leader and a full ISR.
+/// a leader and a full ISR. A cluster must also pass `cluster status --check`.
 ///
 /// # Errors
-/// A retriable failure that says what is missing.
+/// A failure that says what is missing.
 pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(), Failure> {
     for server in servers {
         let metadata = Connector::plaintext().connect(server)?.metadata(None)?;
@@ -126,5 +126,12 @@ pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(),
         };
         return Err(Failure::try_again(format!("{server} {missing}")));
     }
-    Ok(())
+    if servers.len() == 1 {
+        return Ok(());
+    }
+    // Metadata does not show a node that has yet to catch up with the quorum.
+    let connector = Connector::plaintext();
+    let status = Admin::new(&connector, &servers.join(",")).status()?;
+    let verdict = status.most_critical_view(&connector).verdict();
+    verdict.map_err(|failure| Failure::try_again(failure.message))
 }
