@@ -120,6 +120,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         "manual",
         "metrics dashboard",
         "metrics rules",
+        "run",
         "secure add",
         "secure init",
         "secure renew",
