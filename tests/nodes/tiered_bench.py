@@ -284,6 +284,9 @@ class Bench:
                 broker, "--rate", self.size.records_per_second, "--linger-ms", 1, "--producers", 4,
                 "--warm-up", self.size.warm_up_s, "--seconds", self.size.latency_s,
                 *overrides(TIERED if is_tiered else {}, "--config"))
+            if is_tiered and self.size is SMALL:
+                # Moves begin at the broker's tick after 10 s, just before the short run ends.
+                broker.until("an upload", lambda: broker.metric("remote_uploaded_bytes_total"))
             assert (broker.metric("remote_uploaded_bytes_total") > 0) == is_tiered
         return float(produced["latency_us"]["p99"]) / 1_000
 

@@ -128,7 +128,7 @@ def compare_offsets(sides: list[Side]) -> None:
     end = 3 + RECORDS
     agree("t", 0, end, end - 1, -1)
     for side in sides:
-        side.set_config("t", "local.retention.ms", -1)
+        keep_locally(side, "t")
         side.write("t", range(3))
         side.delete_records("t", 7)
     agree("t", 7, end, end - 1, end)
@@ -137,6 +137,13 @@ def compare_offsets(sides: list[Side]) -> None:
 
 def equals(read: Callable[[], object], expected: object) -> bool:
     return read() == expected
+
+
+def keep_locally(side: Side, topic: str) -> None:
+    """Kafka's controller responds before its broker has the config, and stops moving records."""
+    side.set_config(topic, "local.retention.ms", -1)
+    eventually("the broker has the config",
+               lambda: side.configs(topic)["local.retention.ms"] == "-1")
 
 
 def write_old(side: Side, topic: str) -> None:

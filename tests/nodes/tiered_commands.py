@@ -200,8 +200,6 @@ def check_list(node: TieredCluster) -> None:
 
 
 def main(thalweg: str, folder: str) -> None:
-    node = TieredCluster(thalweg, subfolder(folder, "settings"), 1, {})
-    check_list(node)
     with SingleNode(thalweg, subfolder(folder, "restores")) as target:
         target.await_ready()
         it = Restores(target)
@@ -209,6 +207,9 @@ def main(thalweg: str, folder: str) -> None:
                      it.newer_version, it.foreign_topic):
             it.reset()
             case()
+    # This chooses the node's ports, which another test can take until the node starts.
+    node = TieredCluster(thalweg, subfolder(folder, "settings"), 1, {})
+    check_list(node)
     check_settings(node)
     check_threads(thalweg, folder)
 

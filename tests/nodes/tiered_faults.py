@@ -141,7 +141,12 @@ class Trial:
 
     def moved(self) -> int:
         """Returns the number of records that have left the disks."""
-        return sum(self.cluster.local_start(TOPIC, it) for it in PARTITIONS)
+        def starts() -> list[int] | None:
+            found = [self.cluster.local_start(TOPIC, it) for it in PARTITIONS]
+            return found if min(found) >= 0 else None
+
+        # Leaders also change some time after a restart, when a node takes its partitions back.
+        return sum(self.cluster.until("every partition has a leader", starts))
 
     def positions(self) -> dict[str, int]:
         done = self.target.attempt("topic", "describe", TOPIC, "--output", "json")
@@ -151,9 +156,7 @@ class Trial:
 
     def await_remote_work(self) -> None:
         """Waits until records move, and each reader gets more of those that are in the bucket."""
-        self.until("every partition has a leader",
-                   lambda: all(self.cluster.local_start(TOPIC, it) >= 0 for it in PARTITIONS))
-        before, moved = self.positions(), self.moved()
+        moved, before = self.moved(), self.positions()
         self.until("records move", lambda: self.moved() > moved, self.status)
         self.until("the readers advance",
                    lambda: all(it > before[name] for name, it in self.positions().items()),
@@ -172,8 +175,12 @@ class Trial:
                 is_held = cluster.metric("thalweg_cleanup_held", "remote_store", [node]) > 0
                 return is_held and cause in self.status()
 
+            def has_errors(node: int = node) -> bool:
+                return cluster.metric("thalweg_remote_errors_total", nodes=[node]) > 0
+
             self.until(f"the metric and the status name '{cause}'", is_named, self.status)
-            assert cluster.metric("thalweg_remote_errors_total", nodes=[node]) > 0
+            # One shard can show the hold of another, whose own metrics are up to 0.1 s old.
+            self.until(f"node {node} counts errors", has_errors)
             findings = cluster.doctor(node).values()
             self.shown += [text for _, text in findings]
             assert any(state == "problem" and cause in text for state, text in findings), findings
