@@ -49,9 +49,7 @@ class Nodes(Cluster):
     def __init__(self, thalweg: str, folder: Path, volumes: list[Path], options: list[str]) -> None:
         super().__init__(thalweg, str(folder), len(volumes), options)
         self.volumes = dict(zip(self.nodes, volumes))
-        taken = f"{self.servers},{self.peers}".split(",")
-        free = (it for port in free_ports(4 * len(volumes))
-                if (it := f"127.0.0.1:{port}") not in taken)
+        free = (f"127.0.0.1:{port}" for port in free_ports(2 * len(volumes)))
         self.metrics, self.consoles = ({node: next(free) for node in self.nodes} for _ in range(2))
         #: The timestamp of each offset of `TOPIC`, in seconds. All its partitions get the same.
         self.timestamps: list[float] = []
@@ -250,7 +248,9 @@ def other_program(thalweg: str, folder: Path) -> str:
             return has_deleted and "disk_minimum_age" in nodes.status(1)["cleanup_holds"]
 
         nodes.until("only young records are left", is_held, lambda: nodes.status(1))
-        assert nodes.metric(1, "thalweg_cleanup_held", "disk_minimum_age") == [1]
+        # The metrics can be older than the status.
+        nodes.until("the metric shows the hold",
+                    lambda: nodes.metric(1, "thalweg_cleanup_held", "disk_minimum_age") == [1])
         assert nodes.metric(1, AGE)[0] >= minimum_s
         nodes.until("they go once they are old enough", lambda: min(nodes.starts(minimum_s)) > old,
                     lambda: nodes.status(1))

@@ -21,6 +21,7 @@ TOPIC = "events"
 PARTITIONS = range(40)
 BATCHES = 512
 VALUE = b"v" * 16_000
+FETCHED = "thalweg_remote_fetched_bytes_total"
 
 
 class CappedNode(TieredCluster):
@@ -78,10 +79,12 @@ def main(thalweg: str, folder: str, minio: str) -> None:
             print(f"{total >> 20} MiB moved: a peak of {peak.mib()} MiB", flush=True)
             started = time.monotonic()
             replay(node)
-            fetched = node.metric("thalweg_remote_fetched_bytes_total")
-            print(f"read in {time.monotonic() - started:.1f} s, with {fetched / total:.2f} bytes "
+            seconds = time.monotonic() - started
+            # A shard's metrics are up to 0.1 s old, so they can lack the last requests.
+            node.until("all bytes have come from the store", lambda: node.metric(FETCHED) >= total,
+                       lambda: (node.metric(FETCHED), total))
+            print(f"read in {seconds:.1f} s, with {node.metric(FETCHED) / total:.2f} bytes "
                   f"fetched per byte: a peak of {peak.mib()} MiB")
-        assert fetched >= total
         assert peak.mib() <= SMALL_MIB
 
 
