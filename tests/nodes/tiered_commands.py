@@ -207,7 +207,6 @@ def main(thalweg: str, folder: str) -> None:
                      it.newer_version, it.foreign_topic):
             it.reset()
             case()
-    # This chooses the node's ports, which another test can take until the node starts.
     node = TieredCluster(thalweg, subfolder(folder, "settings"), 1, {})
     check_list(node)
     check_settings(node)

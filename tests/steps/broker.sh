@@ -69,7 +69,8 @@ end_broker() {
 }
 
 # Prints the first of eight consecutive free ports. They are below the ephemeral range, so that no
-# connection of a concurrent step takes one before the broker binds it.
+# connection of a concurrent step takes one before the broker binds it. A bound UDP port is the lock
+# of a test whose node is not running at the moment; see harness/processes.py in tests/nodes.
 free_port() {
     /usr/bin/python3 -c '
 import random, socket
@@ -80,6 +81,8 @@ for _ in range(500):
         for more in range(8):
             held.append(socket.socket())
             held[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            held[-1].bind(("127.0.0.1", first + more))
+            held.append(socket.socket(type=socket.SOCK_DGRAM))
             held[-1].bind(("127.0.0.1", first + more))
     except OSError:
         continue

@@ -11,22 +11,33 @@ from typing import Any
 Command = Sequence[str | Path]
 Process = subprocess.Popen[bytes]
 
-#: A port that was returned before may be free only because its server has not started yet.
-returned_ports: set[int] = set()
+#: A TCP port is also free before its server starts and while it restarts. So, as in `thalweg run`,
+#: the UDP port of the same number is a lock against all tests, until this process ends.
+port_locks: list[socket.socket] = []
 
 
 def free_ports(count: int) -> list[int]:
     """Returns ports below the ephemeral range, so that no client takes that of a stopped node."""
     ports = []
     for port in range(random.SystemRandom().randrange(20_000, 30_000), 32_000):
-        if port in returned_ports:
-            continue
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+        if reserve_port(port):
             ports.append(port)
         if len(ports) == count:
-            returned_ports.update(ports)
             return ports
     raise SystemExit(f"no {count} free ports")
+
+
+def reserve_port(port: int) -> bool:
+    """Takes the lock of `port`, unless the port is in use or locked."""
+    lock = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        lock.bind(("127.0.0.1", port))
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        lock.close()
+        return False
+    port_locks.append(lock)
+    return True
 
 
 def free_port() -> int:

@@ -1,8 +1,11 @@
 """Checks how waits fail, which the tests with healthy nodes never show."""
 
 import signal
+import subprocess
+import sys
 import tempfile
 import unittest
+from pathlib import Path
 from unittest.mock import Mock, patch
 
 from . import Cluster, free_port, running, wait_for
@@ -39,3 +42,12 @@ class Harness(unittest.TestCase):
     def test_a_port_is_returned_only_once(self) -> None:
         with patch("random.SystemRandom.randrange", return_value=19_000):
             self.assertNotEqual(free_port(), free_port())
+
+    def test_another_process_cannot_reserve_a_returned_port(self) -> None:
+        port = free_port()
+        script = f"from harness.processes import reserve_port; print(reserve_port({port}))"
+
+        printed = subprocess.check_output([sys.executable, "-B", "-c", script], text=True,
+                                          cwd=Path(__file__).parents[1])
+
+        self.assertEqual(printed, "False\n")
