@@ -37,6 +37,8 @@ PARTITIONS = 64
 #: The connections of a replay, and of the plain download.
 CONNECTIONS = 8
 GET_DELAY_S = 0.1
+#: The first moves begin at the broker's second check of retention, after 10 s.
+WARM_UP_S = 12
 #: With this `segment.ms`, each round of moves takes all records that are older than a second.
 TIERED = {"remote.storage.enable": "true", "local.retention.ms": "1000", "segment.ms": "1000"}
 KEYED = ["--keys", "uniform:100000", "--idempotent", "true", "--acks", "all"]
@@ -45,14 +47,12 @@ KEYED = ["--keys", "uniform:100000", "--idempotent", "true", "--acks", "all"]
 class Size(NamedTuple):
     topic_bytes: int
     repeats: int
-    #: The first round of moves begins within the warm-up.
-    warm_up_s: float
     latency_s: float
     rate_s: float
     records_per_second: int
 
 
-FULL, SMALL = Size(640 << 20, 3, 6, 10, 3, 50_000), Size(16 << 20, 1, 6, 5, 1, 2_000)
+FULL, SMALL = Size(640 << 20, 3, 20, 3, 50_000), Size(16 << 20, 1, 5, 1, 2_000)
 
 
 class Broker(SingleNode):
@@ -282,11 +282,8 @@ class Bench:
         with self.broker() as (broker, _):
             produced = self.produce(
                 broker, "--rate", self.size.records_per_second, "--linger-ms", 1, "--producers", 4,
-                "--warm-up", self.size.warm_up_s, "--seconds", self.size.latency_s,
+                "--warm-up", WARM_UP_S, "--seconds", self.size.latency_s,
                 *overrides(TIERED if is_tiered else {}, "--config"))
-            if is_tiered and self.size is SMALL:
-                # Moves begin at the broker's tick after 10 s, just before the short run ends.
-                broker.until("an upload", lambda: broker.metric("remote_uploaded_bytes_total"))
             assert (broker.metric("remote_uploaded_bytes_total") > 0) == is_tiered
         return float(produced["latency_us"]["p99"]) / 1_000
 
@@ -300,7 +297,7 @@ class Bench:
             try:
                 produced = self.produce(
                     broker, "--batching", "fixed", "--batch-bytes", 1_000, "--request-batches", 4,
-                    "--warm-up", self.size.warm_up_s, "--seconds", self.size.rate_s,
+                    "--warm-up", WARM_UP_S, "--seconds", self.size.rate_s,
                     *overrides(TIERED if is_hung else {}, "--config"))
             finally:
                 self.store.resume()

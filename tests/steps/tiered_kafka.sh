@@ -4,8 +4,8 @@
 step tiered_alike        ci        90 shared python 'clients, the console and the mirror cannot tell a tiered topic'
 step tiered_beside_kafka ci        70 shared python,java,mvn "config errors, offsets and objects agree with Kafka's"
 step tiered_move         rotating 150 alone  root,python,java,mvn 'a tiered Kafka topic moves onto a disk of a quarter of its size'
-step tiered_bench        rotating 130 alone  python3 'the measurement of tiered storage works, at its small size'
-step tiered_aims         long     400 last   python3,release 'tiered storage is measured against MinIO'
+step tiered_bench        rotating 150 alone  python3 'the measurement of tiered storage works, at its small size'
+step tiered_aims         long     500 last   python3,release 'tiered storage is measured against MinIO'
 
 TIERED_PLUGIN=$CACHE/tiered-storage-4.4.0
 
