@@ -105,9 +105,9 @@ impl DiskPlan {
         now: WallMs,
     ) -> Self {
         let SpaceReport { disk, low, .. } = shards[0].space;
-        let above = |percent: u64| disk.total.0 / 100 * (100 - percent);
         let needed = low.0 + sum_of(shards, |it| it.recent.0);
-        let wanted = above(percent).max(needed.min(above(LOWERED_MARK_PERCENT_MIN)));
+        let needed = needed.min(disk.free_at(LOWERED_MARK_PERCENT_MIN).0);
+        let wanted = disk.free_at(percent).0.max(needed);
         let mut ages = RecordAges::default();
         shards.iter().for_each(|it| ages.add(&it.ages));
         let age_of = |time: WallMs| now.0.saturating_sub(time.0).max(min_ms);

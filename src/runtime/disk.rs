@@ -164,6 +164,13 @@ pub struct DiskSpace {
     pub total: ByteCount,
 }
 
+impl DiskSpace {
+    /// Returns the bytes that are still free when `percent` of the file system is used.
+    pub fn free_at(&self, percent: u64) -> ByteCount {
+        ByteCount(self.total.0 / 100 * 100u64.saturating_sub(percent))
+    }
+}
+
 /// A failed disk system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskError {

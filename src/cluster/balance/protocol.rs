@@ -67,10 +67,9 @@ impl SizePage {
     pub fn with_disk(mut self, space: Option<DiskSpace>, percent: Option<i64>) -> Self {
         let percent = percent.filter(|it| *it > 0).map(i64::unsigned_abs);
         self.free_bytes = space.map(|it| it.usable.0);
-        self.bytes_to_mark = space.zip(percent).map(|(space, percent)| {
-            let above_mark = space.total.0.div_ceil(100) * 100u64.saturating_sub(percent);
-            space.usable.0.saturating_sub(above_mark)
-        });
+        self.bytes_to_mark = space
+            .zip(percent)
+            .map(|(space, percent)| space.usable.0.saturating_sub(space.free_at(percent).0));
         self
     }
 }

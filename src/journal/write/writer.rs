@@ -266,9 +266,7 @@ impl Writer {
     pub fn exceeded_limit(&self) -> Option<DeadLimit> {
         let (space, low) = (self.files.space(), self.files.low_space_bytes());
         let marked = space.zip(self.mark_percent);
-        let low = marked.map_or(low, |(it, mark)| {
-            low.max(ByteCount(it.total.0 / 100 * (100 - mark)))
-        });
+        let low = marked.map_or(low, |(it, mark)| low.max(it.free_at(mark)));
         let limit = DeadLimit::of(space, low, self.activity.is_idle)?;
         let payload_bytes = self.catalog.totals.live.payload_bytes();
         (limit.is_exceeded(self.sealed_dead_bytes(), payload_bytes)).then_some(limit)
