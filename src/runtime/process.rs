@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A signal's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Signal(i32);
+pub struct Signal(pub(crate) i32);
 
 impl Signal {
     pub const KILL: Self = Self(libc::SIGKILL);
@@ -39,10 +39,11 @@ impl Signal {
         Self(libc::SIGRTMIN() + self.0)
     }
 
-    /// Ends this process by this signal, which `Interrupts` has blocked.
+    /// Ends this process by this signal, even if the signal has a handler or is blocked.
     pub fn end_process(self) {
         // SAFETY: the set outlives the call.
         unsafe {
+            libc::signal(self.0, libc::SIG_DFL);
             libc::raise(self.0);
             libc::pthread_sigmask(libc::SIG_UNBLOCK, &SignalSet::of([self]).0, null_mut());
         }

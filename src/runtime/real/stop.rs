@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::error::RunError;
+use crate::process::Signal;
 use crate::{log_queue, system};
 
 /// A cloneable handle to request shutdown from any thread.
@@ -126,11 +127,7 @@ impl Stopper {
     pub fn end_by_signal(&self) {
         let signal = SIGNALLED.load(Ordering::SeqCst);
         if signal != 0 {
-            // SAFETY: this only restores the default action and raises the signal.
-            unsafe {
-                libc::signal(signal, libc::SIG_DFL);
-                libc::raise(signal);
-            }
+            Signal(signal).end_process();
         }
     }
 
