@@ -3,6 +3,7 @@
 //! The next fault waits until the cluster is healthy again, so only one node is affected at a time,
 //! and a correct client must not lose a record.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use thalweg_base::random::Random;
@@ -33,6 +34,12 @@ pub(super) struct Injector {
 struct Leader {
     partition: String,
     node: u16,
+}
+
+impl fmt::Display for Leader {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "node {}, the leader of {}", self.node, self.partition)
+    }
 }
 
 impl Injector {
@@ -77,29 +84,44 @@ impl Injector {
         if leaders.is_empty() {
             return Ok(());
         }
-        let Leader { partition, node } = &leaders[self.random.below(leaders.len() as u64) as usize];
-        let (node, victim) = (*node, format!("node {node}, the leader of {partition}"));
+        let leader = &leaders[self.random.below(leaders.len() as u64) as usize];
+        let node = leader.node;
         self.injected += 1;
-        let (signal, verb, length) = match self.fault {
-            Fault::Kill => (Signal::KILL, "killed", KILLED_FOR),
-            Fault::Restart => (Signal::TERMINATE, "terminated", Duration::ZERO),
-            Fault::Pause => (Signal::STOP, "paused", self.every),
-        };
-        if self.fault == Fault::Pause {
-            nodes.signal(node, signal);
-            self.report(&format!("{verb} {victim}"));
-            session.sleep(nodes, length)?;
-            nodes.signal(node, Signal::CONTINUE);
-            self.report(&format!("resumed node {node}"));
-        } else {
-            nodes.stop(node, signal);
-            self.report(&format!("{verb} {victim}"));
-            session.await_exit(nodes, node)?;
-            session.sleep(nodes, length)?;
-            nodes.start(node)?;
-            self.report(&format!("started node {node}"));
+        match self.fault {
+            Fault::Kill => {
+                nodes.stop(node, Signal::KILL);
+                self.report(&format!("killed {leader}"));
+                self.start_again(session, nodes, node, KILLED_FOR)?;
+            }
+            Fault::Restart => {
+                nodes.stop(node, Signal::TERMINATE);
+                self.report(&format!("terminated {leader}"));
+                self.start_again(session, nodes, node, Duration::ZERO)?;
+            }
+            Fault::Pause => {
+                nodes.signal(node, Signal::STOP);
+                self.report(&format!("paused {leader}"));
+                session.sleep(nodes, self.every)?;
+                nodes.signal(node, Signal::CONTINUE);
+                self.report(&format!("resumed node {node}"));
+            }
         }
         session.await_healthy(nodes, &[])
+    }
+
+    /// Starts `node`, which was told to stop, `delay` after it has exited.
+    fn start_again(
+        &self,
+        session: &mut Session,
+        nodes: &mut Nodes,
+        node: u16,
+        delay: Duration,
+    ) -> Result<(), End> {
+        session.await_exit(nodes, node)?;
+        session.sleep(nodes, delay)?;
+        nodes.start(node)?;
+        self.report(&format!("started node {node}"));
+        Ok(())
     }
 
     fn report(&self, action: &str) {
