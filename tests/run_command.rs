@@ -27,6 +27,10 @@ impl Runs {
         let mut command = Command::new(THALWEG);
         command.arg("run").args(flags.split_whitespace());
         command.args(["--", "sh", "-c", script]);
+        self.configured(command)
+    }
+
+    fn configured(&self, mut command: Command) -> Command {
         command.env("TMPDIR", self.0.path(""));
         command.env("THALWEG", THALWEG).stdin(Stdio::null());
         system::die_with_parent(&mut command);
@@ -37,15 +41,8 @@ impl Runs {
         self.command(flags, script).output().expect("it runs")
     }
 
-    /// Starts a run as a shell's job, and returns it with the lines of both its output streams.
     fn start(&self, flags: &str, script: &str) -> (Child, impl Iterator<Item = String> + use<>) {
-        let (reader, writer) = std::io::pipe().expect("a pipe");
-        let mut command = self.command(flags, script);
-        system::lead_group(&mut command);
-        command.stdout(writer.try_clone().expect("a pipe"));
-        let child = command.stderr(writer).stdin(Stdio::piped()).spawn();
-        let lines = BufReader::new(reader).lines().map_while(Result::ok);
-        (child.expect("it runs"), lines)
+        start(self.command(flags, script))
     }
 
     fn files(&self) -> Vec<PathBuf> {
@@ -72,6 +69,16 @@ impl Runs {
     fn assert_nothing_is_left(&self) {
         assert_eq!((self.processes(), self.files()), (vec![], vec![]));
     }
+}
+
+/// Starts a run as a shell's job, and returns it with the lines of both its output streams.
+fn start(mut command: Command) -> (Child, impl Iterator<Item = String>) {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    system::lead_group(&mut command);
+    command.stdout(writer.try_clone().expect("a pipe"));
+    let child = command.stderr(writer).stdin(Stdio::piped()).spawn();
+    let lines = BufReader::new(reader).lines().map_while(Result::ok);
+    (child.expect("it runs"), lines)
 }
 
 /// Reads up to the first line that contains `text`, and returns it.
@@ -142,6 +149,7 @@ fn failures_of_run_itself_have_the_exit_codes_of_env_and_name_their_cause() {
         ("-- no-such-program", 127, "cannot run no-such-program"),
         ("-- /dev/null", 126, "cannot run /dev/null"),
         ("--override num.partitions=x -- true", 125, "num.partitions"),
+        ("--topic a:2000000 -- true", 125, "INVALID_PARTITIONS"),
         ("--override listen=localhost:1 -- true", 2, "set listeners"),
         ("--topic a:1 --topic a:2 -- true", 2, "twice"),
         ("--topic a:0 -- true", 2, "orders:6"),
@@ -300,6 +308,40 @@ fn a_run_removes_neither_the_files_of_a_running_one_nor_others_of_a_similar_name
     assert_eq!((runs.files(), marker.exists()), (before, true));
     drop(child.stdin.take());
     assert_eq!(await_code(&mut child), Some(0));
+}
+
+#[test]
+fn a_temporary_directory_named_tilde_is_not_the_home_directory() {
+    let runs = Runs::new();
+    fs::create_dir(runs.0.path("~")).expect("ours");
+    let mut command = runs.command("", "test -d ./~/thalweg-run-*/node-1");
+    command.current_dir(runs.0.path(""));
+    command.env("TMPDIR", "~").env("HOME", runs.0.path("home"));
+
+    let output = command.output().expect("it runs");
+
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(runs.files(), [runs.0.path("~")]);
+}
+
+#[test]
+fn a_killed_node_starts_again_after_a_rebuild_has_removed_the_program() {
+    let runs = Runs::new();
+    // The topic, and with it the first fault, comes only after the removal.
+    let script = r#"cp "$THALWEG" "$TMPDIR/copy" &&
+        exec "$TMPDIR/copy" run --fault kill --every 300ms -- sh -c '
+            rm "$TMPDIR/copy"; "$THALWEG" topic create t; read line'"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script]);
+    let (mut child, mut lines) = start(runs.configured(command));
+
+    read_until(&mut lines, "started node 1");
+    // The next fault waits until the node serves again.
+    read_until(&mut lines, "killed node 1");
+    writeln!(child.stdin.take().expect("piped")).expect("it reads");
+
+    assert_eq!(await_code(&mut child), Some(0));
+    runs.assert_nothing_is_left();
 }
 
 /// Writes one record before each of three faults and reads all back. Returns the partitions whose

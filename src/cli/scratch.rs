@@ -5,15 +5,12 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use thalweg_client::{Admin, Connector, RetryPolicy};
+use thalweg_client::{Admin, Connector};
 use thalweg_runtime::probe;
 
 use super::Failure;
 
-/// How long the creation of a topic in a new cluster is retried.
-const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT_ATTEMPTS_MAX: usize = 100;
 
 /// Parses `--nodes`. Two nodes are not offered, since they cannot survive a failure.
@@ -86,18 +83,6 @@ impl Ports {
             reserved = reserved.or_else(|_| reserve());
         }
         reserved.map_err(|error| Failure::unavailable(format!("no port is free: {error}")))
-    }
-}
-
-/// Calls `create` until it succeeds. Right after the last broker registers, the replica sets may
-/// not exist yet, and the creation of a topic fails with a non-retriable error.
-pub(super) fn retry_creation<T>(create: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
-    let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
-    loop {
-        match create() {
-            Ok(created) => return Ok(created),
-            Err(failure) => retry.wait(failure)?,
-        }
     }
 }
 

@@ -95,8 +95,7 @@ fn start(options: &Run, session: &mut Session, nodes: &mut Nodes) -> Result<(), 
             replication_factor: -1,
         };
         let name = topic.name.clone();
-        let create = move || scratch::retry_creation(|| admin.create_topic(&name, counts, &[]));
-        session.await_call(nodes, create)??;
+        session.await_call(nodes, move || admin.create_topic(&name, counts, &[]))??;
     }
     if !options.topics.is_empty() {
         let names = Vec::from_iter(options.topics.iter().map(|it| it.name.clone()));

@@ -16,7 +16,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::arguments::{Broker, Demo, Output, Topic};
-use crate::{Failure, hint, print_line, program, scratch, topic};
+use crate::{Failure, hint, print_line, program, topic};
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
 use thalweg_load::Verdict;
@@ -152,7 +152,7 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
         configs: Vec::new(),
         broker: broker.clone(),
     };
-    scratch::retry_creation(|| topic::run(&create, &Connector::plaintext()))?;
+    topic::run(&create, &Connector::plaintext())?;
     nodes::await_healthy(servers, &[TOPIC.to_owned()])?;
     describe(broker, printer)
 }
