@@ -48,11 +48,12 @@ class Size(NamedTuple):
     topic_bytes: int
     repeats: int
     latency_s: float
+    #: The rate varies with the sorter's rounds, so this must cover several.
     rate_s: float
     records_per_second: int
 
 
-FULL, SMALL = Size(640 << 20, 3, 20, 3, 50_000), Size(16 << 20, 1, 5, 1, 2_000)
+FULL, SMALL = Size(640 << 20, 3, 20, 15, 50_000), Size(16 << 20, 1, 5, 1, 2_000)
 
 
 class Broker(SingleNode):
