@@ -12,7 +12,8 @@ Command = Sequence[str | Path]
 Process = subprocess.Popen[bytes]
 
 #: A TCP port is also free before its server starts and while it restarts. So, as in `thalweg run`,
-#: the UDP port of the same number is a lock against all tests, until this process ends.
+#: the UDP port of the same number is its lock until this process ends. The other Python tests and
+#: the shell steps skip a locked port.
 port_locks: list[socket.socket] = []
 
 
