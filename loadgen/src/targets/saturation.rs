@@ -52,7 +52,7 @@ impl Saturation {
             is_reached: false,
             probes: Vec::new(),
         };
-        let mut best = 0.0;
+        let mut best = 0.0_f64;
         let mut flat_probes = 0;
         let mut producers = first;
         while flat_probes < FLAT_PROBES && producers <= PRODUCERS_MAX {
@@ -62,8 +62,10 @@ impl Saturation {
             };
             found.is_reached = rate <= best * RISE_MIN;
             flat_probes = if found.is_reached { flat_probes + 1 } else { 0 };
-            if rate > best {
-                best = rate;
+            best = rate.max(best);
+            // Of about equal rates, the last one counts: a broker may not sustain a short probe's
+            // rate with few connections.
+            if rate * RISE_MIN >= best {
                 found.producers = producers;
             }
             found.probes.push(Probe {
@@ -120,7 +122,12 @@ mod tests {
 
     #[test]
     fn one_slow_probe_does_not_end_the_search() {
-        assert_eq!(search(&[100.0, 90.0, 300.0, 290.0, 280.0]).producers, 4);
+        assert_eq!(search(&[100.0, 90.0, 300.0, 280.0, 270.0]).producers, 4);
+    }
+
+    #[test]
+    fn of_about_equal_rates_that_with_the_most_producers_is_chosen() {
+        assert_eq!(search(&[811.0, 691.0, 801.0]).producers, 4);
     }
 
     #[test]
