@@ -194,8 +194,9 @@ fn one_overloaded_round_replaces_a_brokers_latencies_and_removes_its_ratios() {
 fn different_numbers_of_producers_are_shown_and_leave_no_ratio_of_latencies() {
     let saturated_by = |name, count: u32| {
         let mut runs = timed(name, 500.0);
+        let peak_at_count = |it: u32| Some(f64::from(it.min(count)) / f64::from(it.max(count)));
         for report in runs.rounds.iter_mut().flatten() {
-            let found = crate::targets::Saturation::search(1, |it| Some(it.min(count).into()));
+            let found = crate::targets::Saturation::search(1, peak_at_count);
             report.conditions.saturation = Some(found);
         }
         runs
