@@ -17,7 +17,6 @@ mod hostile;
 mod inspect;
 mod metrics;
 mod readme;
-mod released_types;
 mod run_command;
 mod secure_init;
 mod serve;

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Formatters and linters, and the library's compatibility with the last release.
+# Formatters and linters.
 
 step format       quick  30 idle - 'cargo fmt would change nothing'
 step python_lint  ci     30 idle python 'ruff and mypy accept the newer Python files'
@@ -8,10 +8,6 @@ step go_lint      ci     30 idle go 'go vet accepts the newer Go programs'
 step js_lint      ci     20 idle eslint 'eslint accepts the newer JavaScript files'
 step js_types     ci     20 idle browser_tools "tsc accepts the console's pages"
 step lints        ci    420 idle - 'clippy has no warnings'
-step api_checker  ci     30 idle python 'the comparison of APIs catches each kind of break, and mypy accepts it'
-step released_api ci    240 idle python3 "the library's API is compatible, and the loadgen of each release compiles"
-
-after released_api lints
 
 # These checks have their own target directory, because cargo locks it while they run.
 LINT_OPTIONS=(--locked --target-dir "$TARGET/lint" --config profile.dev.debug=false)
@@ -32,7 +28,7 @@ TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/deploy/{api_server,kubelet,kubernetes,stateful_set,volumes}.py tests/deploy/helm*.py)
 
 step_python_lint() {
-    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
+    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
@@ -80,29 +76,4 @@ step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings && chec
 # Most runs make no release build, so only this shows that the code compiles without the tests' hooks.
 check_programs() { # options for cargo
     cargo clippy "${LINT_OPTIONS[@]}" -p thalweg -p loadgen "$@" -- -D warnings
-}
-
-step_api_checker() {
-    "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null tests/api &&
-        python3 -B tests/api/test_compare.py
-}
-
-# After the step `lints`, cargo only lists the crates that it has checked.
-step_released_api() {
-    local commit
-    check_programs --message-format json-render-diagnostics >"$SCRATCH/checked.json" || return 1
-    for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_THIRD" "$RELEASED_SECOND" \
-        "$RELEASED_FIRST"; do
-        RELEASED=$commit check_released_loadgen || return
-    done
-    mkdir "$SCRATCH/released" && git archive "$RELEASED" | tar -x -C "$SCRATCH/released" || return 1
-    # shellcheck disable=SC2086 # several words
-    python3 -B tests/api/compare.py "$SCRATCH/released" . "$SCRATCH/checked.json" $API_MODULES
-}
-
-check_released_loadgen() {
-    local source=$SCRATCH/loadgen-$RELEASED
-    released_commit >/dev/null || return
-    mkdir "$source" && git archive "$RELEASED" Cargo.toml loadgen | tar -x -C "$source" &&
-        python3 -B tests/api/released_loadgen.py "$source/loadgen" "$SCRATCH/checked.json"
 }

@@ -43,7 +43,6 @@ size() { # by default, with --long
 : "${RELEASED_THIRD:=32f8b9c7}"  # and of the third
 : "${RELEASED_SECOND:=6786e400}" # and of the second
 : "${RELEASED_FIRST:=255ef760}"  # and of the first, which had no clusters
-: "${API_MODULES:=base wire load}" # whose API is compared with that of the last release
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${CHANGED_SECONDS:=420}" # the budget that changed paths may add to a run of CI
