@@ -47,8 +47,8 @@ impl LeaderState {
         }
     }
 
-    /// Returns a proposal to expand the ISR by a follower that has caught up and is not shutting
-    /// down (Kafka's `maybeExpandIsr`).
+    /// Returns a proposal to expand the ISR by a follower that has caught up, is not shutting down,
+    /// and would not delay a planned leader change (Kafka's `maybeExpandIsr`).
     fn maybe_expand_isr(
         &mut self,
         links: &BTreeMap<NodeShard, Link>,
@@ -57,6 +57,7 @@ impl LeaderState {
         let may_join = |node: &NodeId| {
             !self.is_in_maximal_isr(*node)
                 && !leaving.contains(node)
+                && !self.delays_transfer(*node)
                 && has_caught_up(self, links, *node)
         };
         let node = self.set.nodes.iter().copied().find(may_join)?;
@@ -138,6 +139,13 @@ impl Replicator {
                 self.maybe_shrink_isr(state, peer, now.ticks);
             }
             self.resign_if_isolated(state, now.ticks);
+            if self.leaving.contains(&self.local_node) {
+                let can_lead = |node| {
+                    self.live.contains(&node) && is_live(&self.links, set.replica(node), *id)
+                };
+                let change = state.maybe_remove_slow_follower(can_lead, now.ticks);
+                self.proposals.extend(change);
+            }
         }
         self.roles = roles;
         for (set, peer) in to_reconcile {

@@ -33,6 +33,8 @@ pub struct LeaderState {
     /// During a planned leader change, the last write group that may have records which were
     /// acknowledged before their commit.
     pub transfer_after: Option<Sequence>,
+    /// During a shutdown, the time since which a follower that can lead has had that write group.
+    pub successor_ready_since: Option<Ticks>,
     /// The high watermark that was last sent to each follower.
     pub sent_watermarks: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
@@ -78,6 +80,7 @@ impl LeaderState {
             committed_copy: CopyNumber(0),
             topic_move: None,
             transfer_after: None,
+            successor_ready_since: None,
             sent_watermarks: BTreeMap::new(),
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
@@ -99,7 +102,7 @@ impl LeaderState {
             assert_eq!(set.epoch, self.set.epoch, "a new epoch needs a new state");
             self.pending_isr.clear();
             self.topic_move = None;
-            self.transfer_after = None;
+            (self.transfer_after, self.successor_ready_since) = (None, None);
             self.proposed_version = None;
             self.is_refused = false;
             (self.completion_requested, self.has_retried_gaps) = (None, false);

@@ -4,12 +4,20 @@
 //! records only once they are committed. It requests the transfer when the ISR has flushed all
 //! earlier records. Appends are accepted throughout, so producers see no additional error.
 //!
+//! A leader that shuts down cannot wait for a slow follower. It shrinks the ISR by that follower if
+//! another has all records. So whichever ISR member is elected has them, even in a failover.
+//!
 //! A refusal does not end this state, because it may be that of a resent request whose first copy
 //! was committed. Only a new version of the set does.
 
 use super::leader::LeaderState;
 use super::replicator::{IsrChange, ShardStorage};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::Metadata;
+
+/// How long a leader that shuts down waits for the rest of the ISR after its first follower has all
+/// records. Healthy followers differ by far less, and a shrink can pause writes with `acks=all`.
+const SLOW_FOLLOWER_WAIT: Span = Span::millis(500);
 
 impl LeaderState {
     /// Begins the transfer if it is due. Call whenever the metadata of the set or of a node
@@ -25,32 +33,93 @@ impl LeaderState {
     /// Returns the request for the transfer, once every follower in the ISR has all records that
     /// may have been acknowledged. Unlike the high watermark, that also advances below min ISR.
     pub fn maybe_propose_transfer(&mut self) -> Option<IsrChange> {
-        let group = self.transfer_after?;
-        let isr = self.set.in_sync.iter();
-        let mut followers = isr.filter(|node| Some(**node) != self.set.leader);
-        if !followers.all(|node| self.reached.get(node).is_some_and(|it| *it >= group)) {
+        self.transfer_after?;
+        if self.isr_followers().any(|node| self.delays_transfer(node)) {
             return None;
         }
         let (set, version) = (self.set.id, self.begin_proposal()?);
         Some(IsrChange::Transfer { set, version })
+    }
+
+    /// Returns the proposal to shrink the ISR by a follower that alone delays the transfer. Call on
+    /// each tick while this node shuts down. `can_lead` is true for a live, connected follower.
+    pub fn maybe_remove_slow_follower(
+        &mut self,
+        can_lead: impl Fn(NodeId) -> bool,
+        now: Ticks,
+    ) -> Option<IsrChange> {
+        self.transfer_after?;
+        let is_ready = |node| can_lead(node) && !self.delays_transfer(node);
+        let has_successor = self.isr_followers().any(is_ready);
+        let since = has_successor.then(|| self.successor_ready_since.unwrap_or(now));
+        self.successor_ready_since = since;
+        if now.since(since?) < SLOW_FOLLOWER_WAIT || is_planted("a stop waits for all followers") {
+            return None;
+        }
+        let slow = self.isr_followers().find(|it| self.delays_transfer(*it))?;
+        self.propose_isr_shrink(slow)
+    }
+
+    /// Returns true if a transfer is due, and the follower may lack acknowledged records.
+    pub fn delays_transfer(&self, node: NodeId) -> bool {
+        let has_reached = |group| self.reached.get(&node).is_some_and(|it| *it >= group);
+        self.transfer_after.is_some_and(|group| !has_reached(group))
+    }
+
+    fn isr_followers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let isr = self.set.in_sync.iter().copied();
+        isr.filter(|node| Some(*node) != self.set.leader)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg_base::{NodeId, ShardId};
+    use thalweg_base::ShardId;
     use thalweg_cluster::{ReplicaSet, SetId, SetKind};
     use thalweg_journal::Sequence;
     use thalweg_log::LeaderEpoch;
 
-    #[test]
-    fn a_transfer_is_requested_once_when_the_slowest_follower_has_the_acknowledged_records() {
+    /// Returns a leader whose transfer is due, and whose follower 2 has all records.
+    fn transferring() -> LeaderState {
         let (nodes, kind) = ([1, 2, 3].map(NodeId).to_vec(), SetKind::default());
         let set = ReplicaSet::new(SetId(0), ShardId(0), nodes, kind, LeaderEpoch(1));
         let mut state = LeaderState::new(set.into());
         state.transfer_after = Some(Sequence(5));
         state.reached.insert(NodeId(2), Sequence(9));
+        state
+    }
+
+    #[test]
+    fn a_slow_follower_leaves_the_isr_only_after_a_wait_and_beside_a_complete_successor() {
+        let removed = |flushed: [u64; 2], can_lead: bool, waited: Span| {
+            let mut state = transferring();
+            state.reached = [2, 3]
+                .map(NodeId)
+                .into_iter()
+                .zip(flushed.map(Sequence))
+                .collect();
+            assert_eq!(
+                state.maybe_remove_slow_follower(|_| can_lead, Ticks(0)),
+                None
+            );
+            match state.maybe_remove_slow_follower(|_| can_lead, Ticks(0) + waited)? {
+                IsrChange::Shrink { node, has_lost, .. } if !has_lost => Some(node.0),
+                other => panic!("{other:?}"),
+            }
+        };
+
+        assert_eq!(removed([5, 4], true, SLOW_FOLLOWER_WAIT), Some(3));
+        assert_eq!(removed([4, 5], true, SLOW_FOLLOWER_WAIT), Some(2));
+        assert_eq!(removed([5, 4], true, Span::millis(400)), None);
+        assert_eq!(removed([5, 4], false, SLOW_FOLLOWER_WAIT), None);
+        assert_eq!(removed([4, 3], true, SLOW_FOLLOWER_WAIT), None);
+        assert_eq!(removed([5, 5], true, SLOW_FOLLOWER_WAIT), None);
+    }
+
+    #[test]
+    fn a_transfer_is_requested_once_when_the_slowest_follower_has_the_acknowledged_records() {
+        let mut state = transferring();
         assert_eq!(state.maybe_propose_transfer(), None);
 
         let proposals = [4, 5, 6].map(|flushed| {

@@ -6,6 +6,7 @@
 //! connection alone. See `Workaround::RedirectLonger` for those that need longer.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::clients::connections::Connections;
 use crate::clients::listeners::ListenState;
@@ -24,8 +25,11 @@ use super::timers::Timer;
 /// The exit code after a storage failure (EX_IOERR of sysexits.h).
 pub const EXIT_STORAGE: u8 = 74;
 
-/// The maximum time that a controlled shutdown waits for leadership transfers.
+/// How long a controlled shutdown waits for a controller, or for a replica that could take over.
 const LEAVE_MAX: Span = Span::seconds(1);
+/// How long it waits for transfers that only a slow follower or a slow controller delays. A
+/// failover could lose `acks=1` records.
+const TRANSFER_MAX: Span = STOP_WAIT;
 /// How long the node keeps redirecting clients after the transfers. Active clients notice
 /// immediately, and the others after their 100 ms retry backoff.
 const REDIRECT_WAIT: Span = Span::millis(200);
@@ -45,8 +49,21 @@ pub struct ControlledShutdown {
     since: Ticks,
     /// The time at which the last transferable leadership moved away.
     done_at: Option<Ticks>,
+    /// The last time at which leaderships were about to move, or else `since`.
+    moving_at: Ticks,
     /// The producer's connection that was last found to need redirects, which saves a search.
     producer: Option<ConnectionId>,
+}
+
+/// The leaderships that a node in controlled shutdown has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Leaderships {
+    /// None that another node could take.
+    Moved,
+    /// A controller is reachable, and they are about to move.
+    Moving,
+    /// They lack a controller or a live successor, or only that of the quorum is left.
+    Blocked,
 }
 
 impl ControlledShutdown {
@@ -54,6 +71,7 @@ impl ControlledShutdown {
         Self {
             since,
             done_at: None,
+            moving_at: since,
             producer: None,
         }
     }
@@ -71,15 +89,17 @@ impl ControlledShutdown {
         self.producer.is_some() && now.since(self.since) < REDIRECT_MAX
     }
 
-    /// Returns whether the node may stop. `leads` is true while it has transferable leaderships.
-    fn may_stop(&mut self, leads: bool, now: Ticks) -> bool {
-        if leads {
-            self.done_at = None
-        } else {
-            self.done_at.get_or_insert(now);
+    /// Returns whether the node may stop.
+    fn may_stop(&mut self, leaderships: Leaderships, now: Ticks) -> bool {
+        self.done_at = (leaderships == Leaderships::Moved).then(|| self.done_at.unwrap_or(now));
+        if leaderships == Leaderships::Moving {
+            self.moving_at = now;
         }
-        let is_known = |at: Ticks| now.since(at) >= REDIRECT_WAIT;
-        self.done_at.is_some_and(is_known) || now.since(self.since) >= LEAVE_MAX
+        let is_over = match self.done_at {
+            Some(at) => now.since(at) >= REDIRECT_WAIT,
+            None => now.since(self.moving_at) >= LEAVE_MAX,
+        };
+        is_over || now.since(self.since) >= TRANSFER_MAX
     }
 }
 
@@ -136,11 +156,11 @@ impl Shard {
         if !is_leaving || self.lifecycle.stopping.is_some() {
             return;
         }
-        let leads = self.has_leadership_to_transfer();
+        let leaderships = self.remaining_leaderships();
         let has_successor = self.has_successor();
         let (connections, now) = (&self.clients.connections, self.turn.now.ticks);
         if let Some(leaving) = self.cluster.as_mut().and_then(|it| it.leaving.as_mut())
-            && leaving.may_stop(leads, now)
+            && leaving.may_stop(leaderships, now)
             && !(has_successor && leaving.awaits_producer(connections, now))
         {
             self.stop();
@@ -154,22 +174,30 @@ impl Shard {
         })
     }
 
-    /// Returns whether this node still has a leadership that another could take. Quorum leadership
-    /// moves last, because the controller performs the other transfers.
-    fn has_leadership_to_transfer(&mut self) -> bool {
+    /// Returns the state of this node's leaderships. That of the quorum moves last, because the
+    /// controller performs the other transfers.
+    fn remaining_leaderships(&mut self) -> Leaderships {
+        let (node, quorum) = (self.config.node, &self.metadata.quorum);
         let Some(image) = self.metadata.image() else {
-            return false;
+            return Leaderships::Moved;
         };
-        if image.is_live(self.config.node) {
-            return true;
-        }
         if !image.nodes().any(|(node, _)| image.is_live(node)) {
-            return false;
+            return Leaderships::Moved;
         }
         // The requests of all shards pass through shard 0, so each shard waits for the others.
-        let is_led = |set: &ReplicaSet| set.leader == Some(self.config.node);
-        let leads = image.sets().any(|set| is_led(set) && set.in_sync.len() > 1);
-        leads || self.transfer_quorum_leadership()
+        let led = || image.sets().filter(|set| set.leader == Some(node));
+        let is_shared = |set: &Arc<ReplicaSet>| set.in_sync.len() > 1;
+        let is_moving = match image.is_live(node) {
+            true => led().any(|set| is_shared(set) && image.set_load(set.id) > 0),
+            false => led().any(|set| image.is_transfer_due(set)),
+        };
+        if is_moving && !quorum.is_cut_off() && !quorum.is_stalled {
+            Leaderships::Moving
+        } else if image.is_live(node) || led().any(is_shared) || self.transfer_quorum_leadership() {
+            Leaderships::Blocked
+        } else {
+            Leaderships::Moved
+        }
     }
 
     /// Stops the node if this shard's files were deleted, so that it no longer counts as a replica.
@@ -293,13 +321,15 @@ mod tests {
         let begun = || ControlledShutdown::new(at(0));
 
         let mut leaving = begun();
-        assert!(!leaving.may_stop(true, at(10)));
-        assert!(!leaving.may_stop(false, at(100)));
-        assert!(!leaving.may_stop(false, at(299)));
-        assert!(leaving.may_stop(false, at(300)));
+        assert!(!leaving.may_stop(Leaderships::Moving, at(1_900)));
+        assert!(!leaving.may_stop(Leaderships::Moved, at(2_000)));
+        assert!(!leaving.may_stop(Leaderships::Moved, at(2_199)));
+        assert!(leaving.may_stop(Leaderships::Moved, at(2_200)));
 
-        let mut stuck = begun();
-        assert!(!stuck.may_stop(true, at(999)));
-        assert!(stuck.may_stop(true, at(1_000)));
+        for (leaderships, limit) in [(Leaderships::Blocked, 1_000), (Leaderships::Moving, 8_000)] {
+            let mut stuck = begun();
+            assert!(!stuck.may_stop(leaderships, at(limit - 1)));
+            assert!(stuck.may_stop(leaderships, at(limit)));
+        }
     }
 }
