@@ -1,5 +1,5 @@
-//! Decides which nodes vote: at most five, none that the roster bars, and none that is down for
-//! long while a learner could replace it.
+//! Decides which nodes vote: at most five, none that the roster bars, none that is down for long
+//! while a learner could replace it, and no dead one while three others vote.
 //!
 //! A voter is demoted only if most of the remaining voters are up to date, because they must commit
 //! every later change. `growth` then promotes a learner if the number of voters is even.
@@ -21,6 +21,9 @@ pub use thalweg_base::roles::VOTERS_MAX;
 /// How long a voter is down before a learner replaces it. It outlasts a restart, and an early
 /// replacement costs nothing.
 pub const VOTER_TIMEOUT: Span = Span::seconds(60);
+
+/// The fewest voters that tolerate a failure.
+const TOLERANT_VOTERS_MIN: usize = 3;
 
 /// The wait before a failed transfer of leadership is repeated. Nothing commits during a transfer.
 const TRANSFER_INTERVAL: Span = Span::seconds(2);
@@ -60,10 +63,11 @@ pub struct Voting {
 
 /// Returns true if the removal of a node is about to leave two voters, and no node that could
 /// become the third. The loss of either disk would then stop the cluster, so one gives up its vote
-/// first. A node that has not completed its join does not count, because it may never start.
+/// first. A node that is dead or has not completed its join does not count: it may never start.
 pub fn has_surplus_voter(voters: &Voters, roster: &Roster) -> bool {
-    let is_candidate =
-        |node: &NodeId| roster.may_vote(*node) && !roster.reserved.contains_key(node);
+    let is_candidate = |node: &NodeId| {
+        roster.may_vote(*node) && !roster.reserved.contains_key(node) && !roster.dead.contains(node)
+    };
     let has_candidate = || voters.learners.iter().any(is_candidate);
     !roster.removing.is_empty() && voters.all().count() == 2 && !has_candidate()
 }
@@ -118,14 +122,28 @@ impl Voting {
         if let Some(change) = growth.filter(|_| voters.voters.len() < limit) {
             return Some(Step::Change(change));
         }
-        ready().next()?;
+        let node = self.down_voter_to_demote(view, ready().next().is_some(), now)?;
+        Some(Step::Change(Change::Learner(node)))
+    }
+
+    /// Returns a voter that is down and loses its vote. `has_learner`: another node can take it.
+    fn down_voter_to_demote(
+        &self,
+        view: QuorumView<'_>,
+        has_learner: bool,
+        now: Ticks,
+    ) -> Option<NodeId> {
         let timeout = Limit::VoterTimeout.scaled_in_tests(VOTER_TIMEOUT, Span::seconds(2));
-        let mut down = self.down_since.iter();
+        let may_shrink = view.voters.voters.len() > TOLERANT_VOTERS_MIN
+            && !is_planted("a dead node keeps its vote");
         // The cluster must tolerate another failure once a dead node's replicas are replaced.
-        let is_due =
-            |node: &NodeId, at: Ticks| now.since(at) >= timeout || roster.dead.contains(node);
+        let is_due = |node: &NodeId, at: Ticks| match view.roster.dead.contains(node) {
+            true => has_learner || may_shrink,
+            false => has_learner && now.since(at) >= timeout,
+        };
+        let mut down = self.down_since.iter();
         let (node, _) = down.find(|(node, at)| is_due(node, **at) && view.can_spare(**node))?;
-        Some(Step::Change(Change::Learner(*node)))
+        Some(*node)
     }
 
     /// Moves a vote to another rack, but only while all voters are up to date.
@@ -324,6 +342,32 @@ mod tests {
         world.roster.dead.insert(NodeId(1));
 
         assert_eq!(world.after(Span(0), None), change(Change::Learner, 1));
+    }
+
+    #[test]
+    fn a_dead_voter_is_demoted_without_a_learner_while_three_others_vote() {
+        let check = |voters, down: &[u16]| {
+            let mut world = World::new(voters, voters);
+            world.down = down.to_vec();
+            world.roster.dead.insert(NodeId(1));
+            world.after(VOTER_TIMEOUT, None)
+        };
+
+        assert_eq!(check(5, &[1]), change(Change::Learner, 1));
+        assert_eq!(check(4, &[1]), change(Change::Learner, 1));
+        assert_eq!(check(3, &[1]), None);
+        assert_eq!(check(5, &[]), None, "it has returned");
+        assert_eq!(check(5, &[2]), None, "another node is only down");
+        assert_eq!(check(5, &[1, 2]), change(Change::Learner, 1));
+        assert_eq!(check(5, &[1, 2, 3]), None, "the rest has no majority");
+    }
+
+    #[test]
+    fn a_dead_learner_does_not_count_as_the_third_voter() {
+        let mut world = World::new(2, 4);
+        world.roster.dead.insert(NodeId(3));
+
+        assert_eq!(world.removing(2, &[3]), change(Change::Learner, 1));
     }
 
     #[test]

@@ -393,7 +393,11 @@ impl Condition {
         for set in metadata.sets_with_partitions() {
             replicated += metadata.set_load(set.id);
             let mut nodes = set.nodes.iter().copied();
-            emptying = emptying.or(nodes.find(|node| !metadata.keeps_replicas(*node)));
+            let must_move = |node: &NodeId| {
+                let can_move = || metadata.why_replica_stays(*node, Some(set)).is_none();
+                !metadata.takes_replicas(*node) || condition.dead.contains(node) && can_move()
+            };
+            emptying = emptying.or_else(|| nodes.find(must_move));
             is_behind |= is_under_replicated(set);
             condition.is_moving |= set.is_reassigning();
             condition.is_electing |= set.leader != set.nodes.first().copied();

@@ -1,7 +1,11 @@
 //! Decides when a node that is down counts as dead, so that the balancer empties it.
 //!
 //! The controller cordons such a node in `Roster::dead`, apart from the operator's cordons, and
-//! only while all conditions hold. It first makes a plan, to see that all replicas fit elsewhere.
+//! only while all conditions hold. It first makes a plan, to see that the replicas fit elsewhere.
+//! Those that have no source or no successor stay, and do not hold back the others.
+//!
+//! A running broker with offline storage counts as down too, because its partitions lack a replica
+//! just the same. It does not prevent the replacement of a node that has stopped.
 //!
 //! The delay counts the time in which this controller has seen the node as the only one down. So
 //! it reads no wall clock, and the last node to return after a larger outage gets the whole delay.
@@ -14,6 +18,7 @@ use super::protocol::{DownNode, Hold};
 use super::state::BalanceCommand;
 use crate::metadata::Metadata;
 use crate::metadata_version::MetadataVersion;
+use crate::replicas::ReplicaSet;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
 /// The most time that one tick counts. A controller that was paused has seen nothing meanwhile.
@@ -24,11 +29,11 @@ const RETRY_MAX: Span = Span::seconds(30);
 
 /// Why the replicas of a node that is down stay where they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
+pub(super) enum Obstacle {
     /// `Hold::Off`, `Hold::Upgraded` or `Hold::OlderVersion`.
     Held(Hold),
     SeveralDown,
-    NoLeader,
+    NoSource,
     NoSuccessor,
     NoSpace,
 }
@@ -41,13 +46,24 @@ enum State {
     /// This much of the delay is left. At zero, a plan is made.
     Waiting(Span),
     Moving,
+    /// All replicas that can move have moved.
+    PartlyReplaced(Obstacle),
     Replaced,
 }
 
-/// A node that is not live.
+/// The replicas of a node that is down.
+#[derive(Clone, Copy, Debug, Default)]
+struct Replicas {
+    count: u64,
+    movable: u64,
+    /// Why one of the others cannot move.
+    obstacle: Option<Obstacle>,
+}
+
+/// A node that is not live, or whose storage is offline.
 #[derive(Debug)]
 struct Down {
-    replicas: u64,
+    replicas: Replicas,
     /// The part of the delay that has passed.
     waited: Span,
     /// The first obstacle that follows from the metadata.
@@ -66,21 +82,23 @@ pub(super) struct DeadNodes {
 impl DeadNodes {
     pub fn on_metadata(&mut self, metadata: &Metadata) {
         let down = metadata.down_nodes();
-        // A node that has been emptied may stay in the cluster for good, and is no further outage.
-        let counts = |(node, replicas): &(&NodeId, &u64)| {
-            let roster = metadata.roster();
-            **replicas > 0 || !roster.dead.contains(node) && !roster.cordoned.contains(node)
-        };
-        let are_several =
-            down.iter().filter(counts).count() > 1 && !is_planted("a lost rack is replaced");
         let mut before = std::mem::take(&mut self.down);
-        for (node, replicas) in down {
+        for (&node, &replicas) in &down {
             let before = before.remove(&node);
-            let obstacle = are_several.then_some(Obstacle::SeveralDown);
+            let is_outage = |(other, it): (&NodeId, &Replicas)| {
+                *other != node && metadata.is_further_outage(node, *other, *it)
+            };
+            let obstacle = if down.iter().any(is_outage) && !is_planted("a lost rack is replaced") {
+                Some(Obstacle::SeveralDown)
+            } else if !metadata.may_list_as_dead(node) {
+                Some(Obstacle::Held(Hold::OlderVersion))
+            } else {
+                replicas.why_none_can_move()
+            };
             let down = Down {
                 replicas,
                 waited: before.as_ref().map_or(Span(0), |it| it.waited),
-                obstacle: obstacle.or_else(|| obstacle_of(metadata, node)),
+                obstacle,
                 retry_at: before.and_then(|it| it.retry_at),
             };
             self.down.insert(node, down);
@@ -104,7 +122,8 @@ impl DeadNodes {
     /// Returns the commands that end the controller's cordons whose conditions no longer hold.
     pub fn withdrawals(&self, context: Context<'_>) -> Vec<BalanceCommand> {
         let stays = |node: NodeId| match self.state(node, context) {
-            Some(state) => matches!(state, State::Moving | State::Replaced),
+            Some(State::Moving | State::PartlyReplaced(_) | State::Replaced) => true,
+            Some(State::Cordoned | State::Blocked(_) | State::Waiting(_)) => false,
             None => is_planted("a node that returns stays dead"),
         };
         let dead = context.metadata.roster().dead.iter().copied();
@@ -122,7 +141,7 @@ impl DeadNodes {
         self.down.iter().find(is_due).map(|(node, _)| *node)
     }
 
-    /// Records whether a plan has found other nodes for all replicas of `node`.
+    /// Records whether a plan has found other nodes for all movable replicas of `node`.
     pub fn on_plan(&mut self, node: NodeId, is_complete: bool, context: Context<'_>) {
         let wait = context.settings.dead_node_delay.clamp(RETRY_MIN, RETRY_MAX);
         if let Some(down) = self.down.get_mut(&node) {
@@ -133,12 +152,13 @@ impl DeadNodes {
     /// Describes what happens to the replicas of each broker that is down.
     pub fn report(&self, context: Context<'_>) -> Vec<DownNode> {
         let describe = |(node, down): (&NodeId, &Down)| {
-            Some(self.state(*node, context)?.describe(*node, down.replicas))
+            let is_running = context.metadata.is_live(*node);
+            Some((self.state(*node, context)?).describe(*node, down.replicas.count, is_running))
         };
         self.down.iter().filter_map(describe).collect()
     }
 
-    /// Returns `None` for a node that still runs, and for a separate controller.
+    /// Returns `None` for a node that is shutting down, and for a separate controller.
     fn state(&self, node: NodeId, context: Context<'_>) -> Option<State> {
         let (metadata, settings) = (context.metadata, context.settings);
         let is_stopped = metadata.is_broker(node) && !metadata.is_leaving(node);
@@ -153,13 +173,30 @@ impl DeadNodes {
         // The operator may have raised the delay since the last plan.
         let no_space = (left == 0 && down.retry_at.is_some()).then_some(Obstacle::NoSpace);
         let obstacle = hold.map(Obstacle::Held).or(down.obstacle).or(no_space);
-        Some(match obstacle {
-            _ if is_dead && down.replicas == 0 => State::Replaced,
+        Some(match (down.replicas.why_none_can_move(), obstacle) {
+            _ if is_dead && down.replicas.count == 0 => State::Replaced,
             _ if metadata.roster().cordoned.contains(&node) => State::Cordoned,
-            Some(obstacle) => State::Blocked(obstacle),
-            None if is_dead => State::Moving,
-            None => State::Waiting(Span(left)),
+            (Some(why), _) if is_dead => State::PartlyReplaced(why),
+            (_, Some(obstacle)) => State::Blocked(obstacle),
+            (_, None) if is_dead => State::Moving,
+            (_, None) => State::Waiting(Span(left)),
         })
+    }
+}
+
+impl Replicas {
+    fn add(&mut self, count: u32, obstacle: Option<Obstacle>) {
+        self.count += u64::from(count);
+        match obstacle {
+            None => self.movable += u64::from(count),
+            Some(_) if count > 0 => self.obstacle = self.obstacle.or(obstacle),
+            Some(_) => {}
+        }
+    }
+
+    fn why_none_can_move(self) -> Option<Obstacle> {
+        let is_blocked = self.movable == 0 || is_planted("one replica prevents a replacement");
+        self.obstacle.filter(|_| is_blocked)
     }
 }
 
@@ -180,53 +217,74 @@ impl Metadata {
                 .all(|(other, it)| it.supports(MetadataVersion::Tiering) || dead.contains(other))
     }
 
-    /// Returns the nodes that are not live, each with the number of its replicas.
-    fn down_nodes(&self) -> BTreeMap<NodeId, u64> {
-        let down = self.nodes.keys().filter(|node| !self.is_live(**node));
-        let mut down = BTreeMap::from_iter(down.map(|it| (*it, self.unreplicated_count(*it))));
+    /// Returns true if the node is not live, or is a broker whose storage is offline.
+    pub(super) fn is_down(&self, node: NodeId) -> bool {
+        match self.is_broker(node) && !is_planted("a failed disk is not replaced") {
+            true => !self.is_working(node),
+            false => !self.is_live(node),
+        }
+    }
+
+    /// Returns why the replica that a dead node has in this set cannot move. A partition without a
+    /// set has only the founder's replica.
+    pub(super) fn why_replica_stays(
+        &self,
+        node: NodeId,
+        set: Option<&ReplicaSet>,
+    ) -> Option<Obstacle> {
+        let has_source = |set: &&ReplicaSet| {
+            let is_usable = |it| it != node || !self.is_storage_offline(node, set.shard_on(node));
+            set.leader.is_some_and(is_usable)
+        };
+        let Some(set) = set.filter(has_source) else {
+            return Some(Obstacle::NoSource);
+        };
+        let (target, mut others) = (set.target(), self.nodes.keys().copied());
+        let has_successor = !target.contains(&node)
+            || others.any(|it| !target.contains(&it) && self.host(it, 0).is_available);
+        (!has_successor).then_some(Obstacle::NoSuccessor)
+    }
+
+    /// Returns true if `other`, which is down with these replicas, prevents the replacement of
+    /// `node`. A node that has been emptied may stay in the cluster for good.
+    fn is_further_outage(&self, node: NodeId, other: NodeId, replicas: Replicas) -> bool {
+        let roster = self.roster();
+        if self.is_live(other) && !self.is_live(node) {
+            false
+        } else if roster.dead.contains(&other) {
+            // Two dead nodes can both have replicas to move when a successor joins.
+            replicas.movable > 0 && !roster.dead.contains(&node)
+        } else {
+            replicas.count > 0 || !roster.cordoned.contains(&other)
+        }
+    }
+
+    /// Returns the nodes that are down, each with its replicas.
+    fn down_nodes(&self) -> BTreeMap<NodeId, Replicas> {
+        let down = self.nodes.keys().filter(|node| self.is_down(**node));
+        let mut down = BTreeMap::from_iter(down.map(|it| (*it, Replicas::default())));
         if down.is_empty() {
             return down;
         }
+        let mut unreplicated = self.partition_count();
         for set in self.sets_with_partitions() {
+            let count = self.set_load(set.id);
+            unreplicated = unreplicated.saturating_sub(count);
             for node in &set.nodes {
-                let count = down.entry(*node);
-                count.and_modify(|count| *count += u64::from(self.set_load(set.id)));
+                if let Some(replicas) = down.get_mut(node) {
+                    replicas.add(count, self.why_replica_stays(*node, Some(set)));
+                }
             }
         }
-        down
-    }
-
-    /// Counts a node's partitions that have no replica set. Only the founder has any.
-    fn unreplicated_count(&self, node: NodeId) -> u64 {
-        if self.founder != Some(node) {
-            return 0;
+        if let Some(replicas) = self.founder.and_then(|it| down.get_mut(&it)) {
+            replicas.add(unreplicated, Some(Obstacle::NoSource));
         }
-        let replicated = self.sets_with_partitions().map(|set| self.set_load(set.id));
-        self.partition_count()
-            .saturating_sub(replicated.sum())
-            .into()
-    }
-}
-
-/// Returns what prevents the replacement of the only node that is down.
-fn obstacle_of(metadata: &Metadata, node: NodeId) -> Option<Obstacle> {
-    let sets = || (metadata.sets_with_partitions()).filter(|set| set.nodes.contains(&node));
-    let hosts = metadata.nodes();
-    let hosts = hosts.filter(|(other, shards)| metadata.host(*other, shards.len()).is_available);
-    let hosts = Vec::from_iter(hosts.map(|(other, _)| other));
-    let lacks_successor =
-        |target: &[NodeId]| target.contains(&node) && hosts.iter().all(|it| target.contains(it));
-    if !metadata.may_list_as_dead(node) {
-        Some(Obstacle::Held(Hold::OlderVersion))
-    } else if metadata.unreplicated_count(node) > 0 || sets().any(|set| set.leader.is_none()) {
-        Some(Obstacle::NoLeader)
-    } else {
-        (sets().any(|set| lacks_successor(set.target()))).then_some(Obstacle::NoSuccessor)
+        down
     }
 }
 
 impl State {
-    fn describe(self, node: NodeId, replicas: u64) -> DownNode {
+    fn describe(self, node: NodeId, replicas: u64, is_running: bool) -> DownNode {
         let id = node.0;
         let removal = format!("If it will not return, run 'thalweg cluster remove-node {id}'.");
         let mut seconds_left = None;
@@ -241,8 +299,9 @@ impl State {
                     seconds @ ..120 => format!("{seconds} s"),
                     seconds => format!("{} min", seconds.div_ceil(60)),
                 };
+                let recovers = if is_running { "recovers" } else { "returns" };
                 let text = format!(
-                    "Unless node {id} returns, its replicas move to other nodes in {time}, if \
+                    "Unless node {id} {recovers}, its replicas move to other nodes in {time}, if \
                      those have the disk space."
                 );
                 ("waiting", text)
@@ -250,6 +309,10 @@ impl State {
             Self::Moving => (
                 "moving",
                 format!("Node {id} is being replaced. Replicas left on it: {replicas}."),
+            ),
+            Self::PartlyReplaced(why) => (
+                "blocked",
+                format!("Node {id} is not fully replaced, {why}. Replicas left on it: {replicas}."),
             ),
             Self::Replaced => (
                 "replaced",
@@ -271,7 +334,7 @@ impl fmt::Display for Obstacle {
         f.write_str(match self {
             Self::Held(hold) => return write!(f, "because balancing waits for {hold}"),
             Self::SeveralDown => "because another node is down too",
-            Self::NoLeader => "because it may have the last copy of a partition that has no leader",
+            Self::NoSource => "because it may have the last copy of a partition",
             Self::NoSuccessor => "because no other node can take some of its replicas",
             Self::NoSpace => "because the other nodes lack the disk space for its replicas",
         })

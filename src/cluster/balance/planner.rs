@@ -26,7 +26,7 @@ pub(super) struct Plan {
     /// The moves, beginning with those that copy nothing. Those that would overload their new
     /// leader come last.
     pub moves: VecDeque<PlannedMove>,
-    /// Whether a replica stays on the dead node of `Goal::Replace`.
+    /// Whether a replica that could move stays on the dead node of `Goal::Replace`.
     pub is_incomplete: bool,
 }
 
@@ -83,7 +83,7 @@ impl Planner {
                     after,
                     has_changed,
                 } => self.visit_next(metadata, sweep, after, has_changed),
-                Stage::Output if self.output_next() => Stage::Output,
+                Stage::Output if self.output_next(metadata) => Stage::Output,
                 Stage::Output => return Some(std::mem::take(&mut self.plan)),
             };
         }
@@ -178,14 +178,21 @@ impl Planner {
     }
 
     /// Takes a partition out of the model, and adds its move. Returns false if none is left.
-    fn output_next(&mut self) -> bool {
+    fn output_next(&mut self, metadata: &Metadata) -> bool {
         let Some((_, it)) = self.model.partitions.pop_first() else {
             self.plan.moves.append(&mut self.last_moves);
             return false;
         };
         let is_dead = |host: &usize| self.goal.dead_node() == Some(self.model.nodes[*host]);
-        self.plan.is_incomplete |= it.list.iter().any(is_dead);
-        let Some(reason) = it.reason.filter(|_| it.list != it.before) else {
+        let set = it.location.set.and_then(|set| metadata.set(set));
+        let stays = |node| {
+            metadata
+                .why_replica_stays(node, set.map(Arc::as_ref))
+                .is_some()
+        };
+        let stays = it.before.iter().any(is_dead) && self.goal.dead_node().is_some_and(stays);
+        self.plan.is_incomplete |= !stays && it.list.iter().any(is_dead);
+        let Some(reason) = it.reason.filter(|_| !stays && it.list != it.before) else {
             self.search.work += PARTITION_WORK / 4;
             return true;
         };

@@ -49,7 +49,7 @@ impl Metadata {
             BalanceCommand::Start => {}
             BalanceCommand::CordonDead(node) => {
                 // The command may have been deferred during a transfer of leadership.
-                let is_down = self.nodes.contains_key(&node) && !self.is_live(node);
+                let is_down = self.nodes.contains_key(&node) && self.is_down(node);
                 if !is_down || !self.may_list_as_dead(node) {
                     return Err(Refusal::Outdated);
                 }

@@ -2,4 +2,5 @@
 
 mod balancer;
 mod dead_nodes;
+mod partial_replacement;
 mod planner;

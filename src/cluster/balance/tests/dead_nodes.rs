@@ -1,5 +1,5 @@
 use super::balancer::{Controller, DEAD_DELAY, RATE};
-use super::planner::{MIB, listed};
+use super::planner::MIB;
 use crate::balance::*;
 use crate::roster::RosterCommand;
 use crate::test_world::World;
@@ -7,7 +7,7 @@ use crate::{Command, MetadataVersion, Refusal, Replicas, snapshot};
 use thalweg_base::{ByteCount, NodeId, Span};
 use thalweg_runtime::DiskSpace;
 
-const DEAD: NodeId = NodeId(4);
+pub const DEAD: NodeId = NodeId(4);
 
 impl Controller {
     /// These nodes with an even topic of three replicas. Node 4 has just died.
@@ -27,13 +27,13 @@ impl Controller {
         it
     }
 
-    fn dead(&self) -> Vec<u16> {
+    pub fn dead(&self) -> Vec<u16> {
         let dead = &self.world.metadata.roster().dead;
         dead.iter().map(|node| node.0).collect()
     }
 
     /// Returns the status of node 4, as `cluster status` requests it.
-    fn status(&mut self) -> DownNode {
+    pub fn status(&mut self) -> DownNode {
         let BalanceResponse::Plan(report) = self.call(|it, at| it.report(at, Some(0))) else {
             panic!("the status waits for a plan");
         };
@@ -81,15 +81,12 @@ fn the_new_replicas_stay_in_the_rack_of_the_dead_node() {
 #[test]
 fn nothing_moves_while_a_condition_fails_and_the_status_names_it() {
     type Change<'a> = &'a dyn Fn(&mut Controller);
-    let create = |it: &mut Controller, list: &[u16]| it.world.create("u", 1, listed(&[list]), 1);
     let restart = |it: &mut Controller, version: MetadataVersion| {
         it.world.fence(&[NodeId(5)]);
         (it.world).start_with(NodeId(5), |it| it.level = version.level());
     };
-    let cases: [(&str, Change<'_>); 8] = [
+    let cases: [(&str, Change<'_>); 6] = [
         ("another node is down", &|it| it.world.fence(&[NodeId(5)])),
-        ("has no leader", &|it| create(it, &[4])),
-        ("no other node can take", &|it| create(it, &[1, 2, 3, 4, 5])),
         ("disk space", &|it| it.free_bytes = Some(100 * MIB)),
         ("disk space", &|it| it.bytes_to_mark = Some(50 * MIB)),
         ("balance --on", &|it| it.settings.is_enabled = Some(false)),
