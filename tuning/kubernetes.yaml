@@ -249,6 +249,8 @@ data:
     #   outage         this broker does not answer, or there is no controller
     #   full           a disk is full, all nodes are up, and the others are in sync or writes fail
     #   own-replicas   only this node is degraded, for example because it is catching up
+    #   own-store      all replicas are in sync, but this node alone cannot use the object store
+    #   faults         all replicas are in sync, but the store, damage or a limit makes requests fail
     #   other-nodes    only other nodes are degraded
     #   unsettled      anything else, such as a node that has failed and is not fenced yet
     state() {
@@ -272,11 +274,16 @@ data:
                     down += is_down
                     full += is_full
                     behind += is_behind && !is_full
+                    if (value["has_store_fault", n] == "true") without_store[value["id", n] == own]++
                     if (!is_down && !is_full && !is_behind) continue
                     if (value["id", n] == own) is_degraded = 1
                     else others++
                 }
                 if (!count["metadata_leader"]) print "outage"
+                else if (value["is_replication_healthy", 1] == "true") {
+                    is_alone = without_store[1] && !without_store[0] && count["is_there"] > 1
+                    print (is_alone ? "own-store" : "faults")
+                }
                 else if (full && !down && (!behind || value["below_minimum", 1] > 0)) print "full"
                 else if (is_degraded && !others) print "own-replicas"
                 else if (others && !is_degraded) print "other-nodes"
@@ -284,10 +291,11 @@ data:
             }'
     }
 
-    # A full disk does not hold back an update, which may bring the shorter retention that frees it.
+    # A full disk or a fault does not hold back an update, which may bring the remedy. But an update
+    # that breaks the settings of the object store stops at the first pod.
     started() {
         case $(state) in
-            healthy | other-nodes | full) return 0 ;;
+            healthy | other-nodes | full | faults) return 0 ;;
         esac
         # For the pod's events.
         thalweg cluster status --check >/dev/null
@@ -308,7 +316,7 @@ data:
         until is_in_maintenance; do
             current=$(state)
             case $current in
-                healthy | full | own-replicas) break ;;
+                healthy | full | faults | own-replicas | own-store) break ;;
             esac
             if is_service_deleted; then current=uninstalled; fi
             if [ "$current" != "$previous" ]; then

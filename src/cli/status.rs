@@ -17,8 +17,9 @@ pub use thalweg_client::admin::status::quorum;
 /// Flags of `cluster status` for scripts.
 #[derive(Args, Clone, Debug)]
 pub struct HealthFlags {
-    /// Exit with 1 unless the cluster is healthy: all nodes are up, there is a controller, and
-    /// every partition has a leader and all replicas in sync.
+    /// Exit with 1 unless the cluster is healthy: all nodes are up, there is a controller, every
+    /// partition has a leader and all replicas in sync, and no disk, damaged record or object store
+    /// makes reads or writes fail.
     #[arg(long)]
     pub check: bool,
     /// Like --check, but wait up to this long for the cluster to become healthy, such as 90s or 10m

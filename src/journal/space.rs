@@ -111,10 +111,12 @@ impl Journal {
         }
     }
 
-    /// Returns whether an entry was rejected for lack of disk space and there is still none for
-    /// another segment. Smaller entries may still fit.
+    /// Returns whether there is no disk space for another segment, and an entry was rejected for
+    /// that reason or any would be. Smaller entries than the rejected one may still fit.
     pub fn is_full(&self) -> bool {
-        self.lacks_space && !self.writer.files.has_prepared(Need::Data)
+        let files = &self.writer.files;
+        let rejects = self.lacks_space || files.is_in_reserve() && files.is_space_low();
+        rejects && !files.has_prepared(Need::Data)
     }
 
     /// Returns whether rewrites are refused because there is no space for another segment.

@@ -50,6 +50,7 @@ impl Shard {
         }
 
         self.replicas.log_evicted_producers(self.turn.now.ticks);
+        (self.replicas.fault_monitor).tick(&self.replicas.journal, self.turn.now.ticks);
         self.empty_former_replicas();
         self.report_set_aside();
         self.copy_registered_pauses();
@@ -133,10 +134,13 @@ impl Shard {
     pub(super) fn on_metadata_confirmed(&mut self, version: u64, at: Ticks) {
         let is_behind = self.metadata.image().map_or(0, Metadata::version) < version;
         let is_closed = self.lifecycle.stopping.is_some() || self.replicas.has_failed();
+        if !is_behind {
+            // A failed shard still answers for its node whether cleanup is held back.
+            self.metadata.confirmed_at = at.max(self.metadata.confirmed_at);
+        }
         if is_behind || is_closed {
             return;
         }
-        self.metadata.confirmed_at = at.max(self.metadata.confirmed_at);
         self.replicas.partitions.pause_end = self.cleanup_pause_end();
         self.update_disk_limits();
         let replicas = &mut self.replicas;

@@ -1,7 +1,7 @@
-//! What a node's journals use their disks for.
+//! What a node's journals use their disks for, and what makes its reads or writes fail.
 //!
-//! A DescribeLogDirs request with the empty tagged field `DISK_USE` gets a `DiskUse` in that field,
-//! as JSON. Earlier releases ignore the field.
+//! A DescribeLogDirs request with the empty tagged field `DISK_USE` gets a `DiskReport` in that
+//! field, as JSON. Earlier releases ignore the field.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +18,36 @@ pub struct DiskUse {
 }
 
 /// The tagged field of the response, for all shards of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DiskReport {
     pub used: DiskUse,
     /// Whether a shard refuses records for lack of space.
     pub is_full: bool,
+    /// The node's other faults. Release 0.5.0 reports none.
+    #[serde(default)]
+    pub faults: Vec<Fault>,
+}
+
+/// A reason why reads or writes fail on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Fault {
+    /// A name for scripts. It is a text, so that a later release can add one.
+    pub reason: String,
+    /// Completes the sentence "node 1".
+    pub message: String,
+    pub remedy: String,
+}
+
+impl Fault {
+    pub fn new(reason: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            reason: reason.to_owned(),
+            message: message.into(),
+            remedy: remedy.into(),
+        }
+    }
 }
 
 impl DiskUse {

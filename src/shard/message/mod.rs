@@ -422,8 +422,10 @@ pub enum PartitionQuery {
     ListSetAside,
     /// Deletes the copy in the queried stream.
     DeleteSetAside,
-    /// What the shard's journal uses its disk for. The queried stream is ignored.
-    DiskUse,
+    /// What the shard's journal uses its disk for, and its faults. The queried stream is ignored.
+    DiskUse {
+        is_standalone: bool,
+    },
 }
 
 /// The result of a query, by its kind.
@@ -444,7 +446,25 @@ pub enum QueryResult {
     DiskUse {
         used: thalweg_wire::disk_use::DiskUse,
         is_full: bool,
+        faults: Box<ShardFaults>,
     },
+}
+
+/// What makes reads or writes fail on a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShardFaults {
+    pub faults: Vec<thalweg_wire::disk_use::Fault>,
+    pub damaged: Vec<DamagedPartition>,
+}
+
+/// A replica with records that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedPartition {
+    pub stream: StreamId,
+    /// The first damaged range, unless its bounds are unknown.
+    pub offsets: Option<std::ops::Range<Offset>>,
+    /// Whether no replica can repair that range.
+    pub is_lost: bool,
 }
 
 /// A ListOffsets query about one partition.

@@ -13,6 +13,7 @@ mod append_times;
 mod budget;
 mod compaction;
 pub mod damage;
+mod faults;
 mod fetch;
 pub mod high_watermarks;
 mod offsets;
@@ -125,6 +126,7 @@ pub struct ReplicaManager {
     pub retention: Retention,
     /// Damaged records that were logged already.
     pub reported_damage: ReportedDamage,
+    pub fault_monitor: faults::FaultMonitor,
     /// Completed journal reads for follower catch-up.
     pub follower_reads: Vec<ReadDone>,
     pub(super) compactor: Compactor,
@@ -168,6 +170,7 @@ impl ReplicaManager {
             has_more_to_answer: false,
             budget: Budget::default(),
             failed: false,
+            fault_monitor: faults::FaultMonitor::default(),
             full: false,
             logged_evictions: (EvictedProducers::default(), Ticks(0)),
             is_isolated: false,

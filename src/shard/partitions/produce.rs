@@ -225,6 +225,7 @@ impl ReplicaManager {
                     return Err(self.out_of_order(part, expected, now.ticks));
                 }
                 refused @ Err(LogError::TooManyProducers) => {
+                    self.fault_monitor.refused_at = Some(now.ticks);
                     thalweg_base::warn!(
                         "a new idempotent producer is refused, because the memory for producers is \
                          used up: reuse producers, or restart the broker with a higher memory limit"
@@ -232,6 +233,7 @@ impl ReplicaManager {
                     return refused;
                 }
                 refused @ Err(LogError::TooManyAbortedTransactions) => {
+                    self.fault_monitor.refused_at = Some(now.ticks);
                     thalweg_base::warn!(
                         "a new transaction is refused, because its partition has too many aborted \
                          ones: delete old records, or restart the broker with a higher memory limit"

@@ -147,9 +147,10 @@ impl ReplicaManager {
                     has_former_replicas: !partitions.next_former_replicas(1).is_empty(),
                 })
             }
-            PartitionQuery::DiskUse => Ok(QueryResult::DiskUse {
+            PartitionQuery::DiskUse { is_standalone } => Ok(QueryResult::DiskUse {
                 used: disk_use_of(&self.journal),
                 is_full: self.journal.is_full(),
+                faults: Box::new(self.faults(is_standalone, now.ticks)),
             }),
             PartitionQuery::DeleteSetAside => {
                 let token = Some(self.acks.next_token());

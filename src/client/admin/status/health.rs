@@ -1,8 +1,8 @@
 //! Whether a cluster is healthy, and if not, why.
 
-use super::disks::FULL_REMEDY;
+use super::disks::{self, FULL_REMEDY};
 use super::{Node, Status};
-use crate::{Connector, Failure};
+use crate::{Connector, Failure, NodeNumbers};
 use thalweg_base::roles::{Role, voters_max};
 
 /// A health problem of the cluster.
@@ -16,22 +16,33 @@ pub(super) struct Finding {
 impl Status {
     /// Confirms a healthy status with every other node, and returns the first view that has a
     /// problem. A single node may not know of a restart yet, and a node registers shortly before it
-    /// serves clients.
+    /// serves clients. Also collects the faults that only each node knows.
     pub fn most_critical_view(mut self, connector: &Connector) -> Self {
-        if !self.problems().is_empty() {
+        if !self.is_replication_healthy() {
             return self;
         }
         let reported_by = self.reported_by;
         let nodes = self.nodes.values_mut();
         for node in nodes.filter(|node| node.id != reported_by && node.role != Role::Controller) {
             let client = connector.connect_advertised(&node.address);
-            match client.and_then(|mut it| Self::gather(&mut it)) {
-                Ok(other) if other.problems().is_empty() => {}
-                Ok(other) => return other,
+            match client.and_then(|mut it| Ok((Self::gather(&mut it)?, it))) {
+                Ok((other, _)) if !other.is_replication_healthy() => return other,
+                Ok((_, mut client)) if self.numbers == NodeNumbers::OfThalweg => {
+                    match disks::try_query(&mut client) {
+                        Ok(report) => node.apply_disk_report(report),
+                        Err(_) => node.is_unreachable = true,
+                    }
+                }
+                Ok(_) => {}
                 Err(_) => node.is_unreachable = true,
             }
         }
         self
+    }
+
+    /// Returns true if there is no problem, apart from the faults that only single nodes know.
+    pub(super) fn is_replication_healthy(&self) -> bool {
+        self.problems().len() == self.fault_findings().count()
     }
 
     /// Returns the cluster's health problems, and the moves, whose end `--wait` awaits too.
@@ -61,6 +72,7 @@ impl Status {
             });
         }
         findings.extend(self.nodes.values().filter_map(|it| self.finding_of(it)));
+        findings.extend(self.fault_findings());
         if self.under_min_isr > 0 {
             let count = self.under_min_isr;
             findings.push(Finding {
@@ -90,7 +102,7 @@ impl Status {
             });
         }
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
-        let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
+        let may_vote = |node: &Node| node.is_up && node.is_observer && !node.is_vote_removed;
         let candidates = self.nodes.values().filter(|node| may_vote(node)).count();
         let voters = self.voters.len();
         let could_vote = self.nodes.values().filter(|it| !it.is_vote_removed);
@@ -100,10 +112,10 @@ impl Status {
                      cannot connect.";
         let disk = "See the node's log: its disk is full, has failed or hangs.";
         let shards = self.shards_remedy(node);
-        let start = match &node.replacement {
-            Some(replacement) => format!("{start} {}", replacement.text),
-            None => start.to_owned(),
-        };
+        let [start, disk] = [start, disk].map(|remedy| match &node.replacement {
+            Some(replacement) => format!("{remedy} {}", replacement.text),
+            None => remedy.to_owned(),
+        });
         let faults = [
             (node.is_empty, "has an empty disk", None),
             (!node.is_up, "is missing", Some(start.as_str())),
@@ -111,7 +123,7 @@ impl Status {
             (
                 node.is_storage_offline,
                 "has a disk that takes no records",
-                Some(disk),
+                Some(disk.as_str()),
             ),
             (shards.is_some(), "has too few shards", shards.as_deref()),
             (may_vote(node) && are_votes_due, "has no vote yet", None),

@@ -4,6 +4,7 @@
 mod copies;
 mod disk_retention;
 mod disks;
+mod faults;
 mod health;
 mod holds;
 mod moves;
@@ -27,7 +28,7 @@ use thalweg_wire::codes::{
     BROKER_ONLY, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
 };
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
-use thalweg_wire::disk_use::DiskUse;
+use thalweg_wire::disk_use::{DiskUse, Fault};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
@@ -58,8 +59,8 @@ impl Admin {
             node.copies = copies::count(&mut client);
             node.holds = holds::query(&mut client);
             node.disk_retention = disk_retention::query(&mut client);
-            node.apply_disk_report(disks::query(&mut client));
         }
+        status.query_own_faults(&mut client);
         Ok(status)
     }
 }
@@ -130,6 +131,8 @@ struct Node {
     is_storage_offline: bool,
     /// Whether the cause is known to be a full disk.
     is_disk_full: bool,
+    /// What else makes reads or writes fail on the node, if it has answered.
+    faults: Vec<Fault>,
     /// What fills the node's disks, if it has answered.
     disk_use: Option<DiskUse>,
     /// The node's mark for retention by the size of the disk, if it has one and has answered.
@@ -150,7 +153,7 @@ struct Node {
     copies: Option<usize>,
     /// What holds back cleanup on the node, if it has answered.
     holds: Option<holds::Holds>,
-    /// What happens to the replicas of a node that is down, if the controller has answered.
+    /// What happens to the replicas of a node that is down or has offline storage, if known.
     replacement: Option<replacement::Replacement>,
     leads: usize,
     replicas: usize,
@@ -169,6 +172,8 @@ impl Node {
             "is_there": self.is_up,
             "has_disk_trouble": self.is_storage_offline,
             "is_disk_full": self.is_disk_full,
+            "has_store_fault": self.has_store_fault(),
+            "faults": self.faults,
             "disk_use": self.disk_use,
             "disk_retention": self.disk_retention,
             "has_vote": !self.is_observer,
@@ -359,6 +364,7 @@ impl Status {
             "moves": self.moves.to_json(),
             "has_lost_majority": self.has_lost_majority(),
             "may_stop": self.may_stop(),
+            "is_replication_healthy": self.is_replication_healthy(),
             "problems": self.problems(),
         })
     }
@@ -542,6 +548,7 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}{}", self.named, self.moves)?;
         }
+        self.write_faults(f)?;
         self.write_replacements(f)?;
         self.write_copies(f)?;
         self.write_holds(f)?;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Status;
 use super::progress::CURRENT_PLAN;
+use super::{Node, Status};
 use crate::{Client, NodeNumbers};
 use thalweg_base::NodeId;
 
@@ -21,12 +21,20 @@ pub(super) struct Replacement {
     pub text: String,
 }
 
+impl Node {
+    /// Returns true if the controller replaces the node, should this state last.
+    fn may_be_replaced(&self) -> bool {
+        !self.is_up || self.is_storage_offline
+    }
+}
+
 impl Status {
     /// Queries the controller, if a node is down.
     pub(super) fn query_replacements(&mut self, client: &mut Client) {
         let has_balancer = self.numbers == NodeNumbers::OfThalweg && self.metadata_leader.is_some();
         if has_balancer
-            && self.nodes.values().any(|node| !node.is_up)
+            && self.nodes.len() > 1
+            && self.nodes.values().any(Node::may_be_replaced)
             && let Ok(Some(body)) = client.call_balancer(Bytes::from_static(CURRENT_PLAN), true)
         {
             self.apply_replacements(&body);
@@ -39,7 +47,7 @@ impl Status {
         let all = Vec::<Replacement>::deserialize(&response["Plan"]["down_nodes"]);
         for it in all.unwrap_or_default() {
             let node = self.nodes.get_mut(&NodeId(it.node).broker_id());
-            if let Some(node) = node.filter(|node| !node.is_up) {
+            if let Some(node) = node.filter(|node| node.may_be_replaced()) {
                 node.replacement = Some(it);
             }
         }
@@ -55,7 +63,6 @@ impl Status {
 mod tests {
     use serde_json::json;
 
-    use super::super::Node;
     use super::*;
 
     #[test]

@@ -8,7 +8,8 @@ use crate::{Client, Failure};
 
 /// Returns the status, and the number of partitions that it covers.
 pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
-    let status = Status::gather(&mut client)?;
+    let mut status = Status::gather(&mut client)?;
+    status.query_all_faults(&mut client);
     let (may_stop, findings) = (status.may_stop(), status.findings());
     let nodes = status.nodes.values().map(|node| {
         json!({

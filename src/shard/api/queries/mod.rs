@@ -232,7 +232,10 @@ impl Shard {
                 let response = describe_log_dirs::response(&self.view(), space, call);
                 return self.respond(context, &response);
             }
-            QueryKind::DiskUse => return self.respond(context, &disk_use::response(call)),
+            QueryKind::DiskUse => {
+                let response = disk_use::response(self.metadata.image(), call);
+                return self.respond(context, &response);
+            }
             QueryKind::SetAside => {
                 let response = set_aside::response(&self.view(), call);
                 return self.respond(context, &response);
