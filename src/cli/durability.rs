@@ -72,15 +72,16 @@ mod tests {
                 .with_name(text(key))
                 .with_value(Some(text(&value.to_string())))
         };
-        for flush_messages in [1, 2, i64::MAX] {
+        for flush_messages in [None, Some(1), Some(2), Some(i64::MAX)] {
             for flush_ms in [0, 1, i64::MAX] {
                 let log = TopicConfig {
                     flush_messages,
                     flush_ms,
                     ..TopicConfig::default()
                 };
+                let source = flush_messages.map_or(5, |_| 1);
                 let configs = [
-                    config(FLUSH_MESSAGES, flush_messages),
+                    config(FLUSH_MESSAGES, flush_messages.unwrap_or(1)).with_config_source(source),
                     config(FLUSH_MS, flush_ms),
                 ];
 

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::admin::Admin;
 use super::{LoadError, Plan};
 use thalweg_client::admin::configs::number_of;
-use thalweg_client::admin::durability::{FLUSH_MESSAGES, FLUSH_MS};
+use thalweg_client::admin::durability::{self, FLUSH_MESSAGES, FLUSH_MS};
 use thalweg_client::{RoutingTable, requests};
 use thalweg_wire::messages::MetadataResponse;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 /// The newest version that Kafka 2.4 supports.
 const DESCRIBE_CONFIGS_VERSION: i16 = 2;
@@ -43,7 +44,7 @@ pub struct Guarantees {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// `flush.messages` is 1 and `flush.ms` is unlimited.
+    /// `flush.messages` is set to 1, or is 1 by default and no `flush.ms` relaxes it.
     Flushed,
     /// A record may be acknowledged before it is flushed.
     Unflushed,
@@ -53,9 +54,13 @@ pub enum Durability {
 }
 
 impl Guarantees {
-    /// Derives the guarantees from the plan and the topic. `config` looks up a numeric topic
-    /// config.
-    fn new(plan: &Plan, topic: &MetadataResponse, config: impl Fn(&str) -> Option<i64>) -> Self {
+    /// Derives the guarantees from the plan and the topic with its `configs`.
+    fn new(
+        plan: &Plan,
+        topic: &MetadataResponse,
+        configs: &[DescribeConfigsResourceResult],
+    ) -> Self {
+        let config = |name| number_of(configs, name);
         let limit = |name| config(name).filter(|it| *it != i64::MAX);
         let partitions = topic.topics.iter().flat_map(|it| &it.partitions);
         let in_sync = partitions.map(|it| it.isr_nodes.len() as u16).min();
@@ -66,10 +71,10 @@ impl Guarantees {
             min_in_sync_replicas: config(MIN_IN_SYNC),
             acks: plan.acks,
             idempotent: plan.idempotent,
-            durability: match (config(FLUSH_MESSAGES), limit(FLUSH_MS)) {
-                (None, _) => Durability::Unknown,
-                (Some(1), None) => Durability::Flushed,
-                (Some(_), _) => Durability::Unflushed,
+            durability: match durability::Durability::of(configs) {
+                None => Durability::Unknown,
+                Some(durability::Durability::Flushed) => Durability::Flushed,
+                Some(durability::Durability::Relaxed) => Durability::Unflushed,
             },
             flush_messages: limit(FLUSH_MESSAGES),
             flush_ms: limit(FLUSH_MS),
@@ -156,8 +161,8 @@ impl Admin {
             Err(LoadError::Version { .. }) => Vec::new(),
             response => response?.results,
         };
-        let config = |key: &str| number_of(&results.first()?.configs, key);
-        Ok(Guarantees::new(plan, &topic, config))
+        let configs = results.first().map_or(&[][..], |it| &it.configs);
+        Ok(Guarantees::new(plan, &topic, configs))
     }
 }
 
@@ -176,7 +181,8 @@ mod tests {
     };
 
     /// Returns the report line for a topic with three replicas, `in_sync` of them in the ISR.
-    fn line(acks: i16, in_sync: i32, configs: &[(&str, i64)]) -> String {
+    /// All `configs` have this ConfigSource.
+    fn line(acks: i16, in_sync: i32, source: i8, configs: &[(&str, i64)]) -> String {
         let plan = Plan {
             acks,
             ..Plan::new(([127, 0, 0, 1], 1).into(), "t")
@@ -186,8 +192,13 @@ mod tests {
             .with_isr_nodes((0..in_sync).map(Into::into).collect());
         let topic = MetadataResponseTopic::default().with_partitions(vec![partition]);
         let described = MetadataResponse::default().with_topics(vec![topic]);
-        let config = |name: &str| configs.iter().find(|it| it.0 == name).map(|it| it.1);
-        Guarantees::new(&plan, &described, config).to_string()
+        let configs = Vec::from_iter(configs.iter().map(|(name, value)| {
+            DescribeConfigsResourceResult::default()
+                .with_name(thalweg_client::text(name))
+                .with_value(Some(thalweg_client::text(&value.to_string())))
+                .with_config_source(source)
+        }));
+        Guarantees::new(&plan, &described, &configs).to_string()
     }
 
     #[test]
@@ -195,21 +206,26 @@ mod tests {
         let flushed = [(FLUSH_MESSAGES, 1), (FLUSH_MS, i64::MAX), (MIN_IN_SYNC, 2)];
         let page_cache = [(FLUSH_MESSAGES, i64::MAX), (FLUSH_MS, i64::MAX)];
         let by_time = [(FLUSH_MESSAGES, 1), (FLUSH_MS, 5)];
+        let (set, default) = (1, 5);
 
         assert_eq!(
-            line(-1, 3, &flushed),
+            line(-1, 3, default, &flushed),
             "3 replicas, acks=all, min.insync.replicas=2; flushed before acknowledged"
         );
         assert_eq!(
-            line(1, 3, &page_cache),
+            line(1, 3, default, &page_cache),
             "3 replicas, acks=1; may be acknowledged before a flush"
         );
         assert_eq!(
-            line(1, 3, &by_time),
+            line(1, 3, set, &by_time),
+            "3 replicas, acks=1; flushed before acknowledged"
+        );
+        assert_eq!(
+            line(1, 3, default, &by_time),
             "3 replicas, acks=1; may be acknowledged before a flush, flush.messages=1, flush.ms=5"
         );
         assert_eq!(
-            line(-1, 2, &[]),
+            line(-1, 2, default, &[]),
             "3 replicas (only 2 in sync), acks=all; durability unknown"
         );
     }

@@ -43,7 +43,8 @@ pub struct TopicConfig {
     /// The end of a pause of cleanup that does not hold for the topic, because its retention was
     /// set during that pause.
     pub ended_pause: Option<WallMs>,
-    pub flush_messages: i64,
+    /// `flush.messages`, or `None` if neither the topic nor the broker sets it.
+    pub flush_messages: Option<i64>,
     /// `flush.ms`, or `i64::MAX` if not set.
     pub flush_ms: i64,
     pub timestamp_type: TimestampType,
@@ -110,7 +111,7 @@ impl Default for TopicConfig {
             retention_bytes: None,
             joint_limit: None,
             ended_pause: None,
-            flush_messages: 1,
+            flush_messages: None,
             flush_ms: i64::MAX,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
@@ -170,12 +171,14 @@ impl TopicConfig {
 
     /// Returns how long a batch may stay unflushed after its acknowledgement, or `None` if it must
     /// be flushed first. `unflushed` counts the partition's unflushed records, including the
-    /// batch's. As in Kafka, every `flush.messages`-th record waits for a flush. If only `flush.ms`
-    /// is set, the count is ignored.
+    /// batch's. As in Kafka, every `flush.messages`-th record waits for a flush. Without that key,
+    /// every record does, unless `flush.ms` allows a delay.
     pub fn flush_within(&self, unflushed: u64) -> Option<Span> {
-        let counted = self.flush_messages > 1;
-        let reached = counted && unflushed >= self.flush_messages as u64;
-        if reached || (!counted && self.flush_ms == i64::MAX) {
+        let must_flush = match self.flush_messages {
+            Some(count) => unflushed.max(1) >= count as u64,
+            None => matches!(self.flush_ms, 0 | i64::MAX),
+        };
+        if must_flush {
             return None;
         }
         let wanted = self.flush_ms.clamp(0, 1_000_000) as u64;
@@ -202,7 +205,7 @@ impl TopicConfig {
             "max.message.bytes" => self.max_message_bytes = number as u32,
             "retention.ms" => self.retention_ms = (number >= 0).then_some(number),
             "retention.bytes" => self.retention_bytes = u64::try_from(number).ok(),
-            "flush.messages" => self.flush_messages = number,
+            "flush.messages" => self.flush_messages = Some(number),
             "flush.ms" => self.flush_ms = number,
             "message.timestamp.type" => {
                 self.timestamp_type = match value {

@@ -288,9 +288,10 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .at_least(0)
         .broker_name("log.flush.interval.ms")
         .doc(
-            "If this is set, records are acknowledged once written, which survives a crash of the \
-             process but not a power cut. They are flushed after this time, or after one second if \
-             that is less.",
+            "If this is set above 0, records are acknowledged once written, which survives a crash \
+             of the process but not a power cut. They are flushed after this time, or after one \
+             second if that is less. It has no effect if the topic or the broker sets \
+             flush.messages to 1.",
         ),
     key("follower.replication.throttled.replicas", List, "")
         .bounds(Replicas)

@@ -26,6 +26,8 @@ fn topics_are_flushed_unless_the_flag_or_a_config_relaxes_them() {
     check(&address, "b", "--durability relaxed", "relaxed");
     check(&address, "c", "--config flush.ms=20", "relaxed");
     check(&address, "d", bounded, "relaxed");
+    let both = "--config flush.ms=20 --config flush.messages=1";
+    check(&address, "e", both, "flushed");
 
     let configs = run_ok(&address, "config describe --topic d", "");
     assert!(configs.contains(" 50 "), "{configs}");
@@ -43,6 +45,7 @@ fn flushed_overrides_both_defaults_of_a_relaxed_broker() {
 
     check(&address, "a", "", "relaxed");
     check(&address, "b", "--durability flushed", "flushed");
+    check(&address, "c", "--config flush.messages=1", "flushed");
 }
 
 #[test]

@@ -4,9 +4,11 @@ use std::io::Write;
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use thalweg_admin::InForce;
 use thalweg_base::address::HostPort;
 use thalweg_client::address_of;
 use thalweg_cluster::roles::Role;
+use thalweg_log::TopicConfig;
 use thalweg_server::bind;
 use thalweg_server::data_dir::disks;
 use thalweg_server::startup::{Startup, display};
@@ -101,14 +103,12 @@ fn durability(startup: &Startup<'_>) -> String {
         false => ("direct I/O", ", on stable storage"),
     };
     let broker = &startup.settings.broker;
-    let relaxed = [
-        ("log.flush.interval.messages", 2),
-        ("log.flush.interval.ms", 0),
-    ];
-    let relaxed = relaxed.into_iter().find_map(|(key, min)| {
-        let value = broker.given(key)?;
-        (broker.number(key)? >= min).then(|| format!("{key}={value}"))
-    });
+    let defaults = TopicConfig::from_overrides(&InForce::fixed(broker).topic_defaults());
+    let is_relaxed = defaults.is_ok_and(|it| it.flush_within(0).is_some());
+    let relaxed = ["log.flush.interval.messages", "log.flush.interval.ms"]
+        .into_iter()
+        .find_map(|key| Some(format!("{key}={}", broker.given(key)?)))
+        .filter(|_| is_relaxed);
     match relaxed {
         Some(setting) => format!("{path}, acknowledged before the flush, as {setting} asks"),
         None => format!("{path}{flush} before each acknowledgement"),

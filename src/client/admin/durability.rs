@@ -6,6 +6,8 @@ pub const FLUSH_MESSAGES: &str = "flush.messages";
 pub const FLUSH_MS: &str = "flush.ms";
 /// Kafka's default for both keys.
 const UNLIMITED: i64 = i64::MAX;
+/// The ConfigSource of a value that nobody has set.
+const DEFAULT_SOURCE: i8 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
@@ -33,7 +35,7 @@ impl Durability {
             return Err(format!("{key}={value}"));
         }
         let keys: &[_] = match self {
-            // Without `flush.ms`, the broker's `log.flush.interval.ms` could relax the topic.
+            // Without `flush.ms`, `log.flush.interval.ms` would relax the topic in release 0.5.0.
             Self::Flushed => &[(FLUSH_MESSAGES, 1), (FLUSH_MS, UNLIMITED)],
             Self::Relaxed => &[(FLUSH_MESSAGES, UNLIMITED)],
         };
@@ -59,8 +61,12 @@ impl Durability {
     /// Returns the mode of a topic with these configs, or `None` if they lack `flush.messages`.
     pub fn of(configs: &[DescribeConfigsResourceResult]) -> Option<Self> {
         let number = |key| super::configs::number_of(configs, key);
+        // Only Thalweg has the default 1, and only that default gives way to `flush.ms`.
+        let is_set = (configs.iter())
+            .any(|it| it.name.as_str() == FLUSH_MESSAGES && it.config_source != DEFAULT_SOURCE);
         Some(match (number(FLUSH_MESSAGES)?, number(FLUSH_MS)) {
-            (..=1, None | Some(UNLIMITED)) => Self::Flushed,
+            (..=1, _) if is_set => Self::Flushed,
+            (..=1, None | Some(0 | UNLIMITED)) => Self::Flushed,
             _ => Self::Relaxed,
         })
     }

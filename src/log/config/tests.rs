@@ -10,7 +10,8 @@ fn with(name: &str, value: &str) -> Result<TopicConfig, ConfigError> {
 
 #[test]
 fn every_default_of_the_table_is_valid_and_changes_nothing() {
-    for key in TOPIC_CONFIGS {
+    // A `flush.messages` of 1 overrides `flush.ms` only if it is set.
+    for key in (TOPIC_CONFIGS.iter()).filter(|key| key.name != "flush.messages") {
         assert_eq!(
             with(key.name, key.default),
             Ok(TopicConfig::default()),
@@ -136,6 +137,20 @@ fn acknowledging_before_the_flush_is_opt_in() {
     assert_eq!(within("flush.messages", "2"), Ok(Some(UNFLUSHED_WAIT_MAX)));
     assert_eq!(within("flush.ms", "20"), Ok(Some(Span::millis(20))));
     assert_eq!(within("flush.ms", "90000"), Ok(Some(UNFLUSHED_WAIT_MAX)));
+}
+
+#[test]
+fn flush_ms_never_weakens_a_flush_messages_of_1_at_either_level() {
+    let (each, by_time) = (("flush.messages", "1"), ("flush.ms", "1000"));
+    for (broker, topic) in [(each, by_time), (by_time, each)] {
+        let topic = Overrides::from([(topic.0.to_owned(), topic.1.to_owned())]);
+
+        let config = with(broker.0, broker.1).and_then(|it| it.with(&topic));
+
+        let within = config.map(|it| [0, 1].map(|unflushed| it.flush_within(unflushed)));
+        assert_eq!(within, Ok([None, None]), "{topic:?}");
+    }
+    assert_eq!(with("flush.ms", "0").map(|it| it.flush_within(1)), Ok(None));
 }
 
 #[test]
