@@ -6,8 +6,8 @@
 //! running broker would delete.
 //!
 //! DescribeConfigs of a topic shows each key's most generous value. With three different pairs of
-//! time and size, some records stay longer than any broker would keep them. Fenced brokers count
-//! only while they are the majority.
+//! time and size, some records stay longer than any broker would keep them. A fenced broker counts
+//! only while most are fenced, or while no running broker has a key by which it keeps records.
 
 use std::collections::BTreeSet;
 
@@ -126,15 +126,20 @@ impl CleanupDefaults {
     }
 
     /// Returns the static defaults `overrides` of a node, with its dynamic configs.
-    pub fn with_dynamic(metadata: &Metadata, node: NodeId, mut overrides: Overrides) -> Self {
-        for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
-            for key in KEYS.into_iter().filter_map(ConfigKey::find) {
-                if let Some(value) = metadata.broker_overrides(scope).get(key.broker_name) {
-                    overrides.insert(key.name.to_owned(), value.clone());
-                }
-            }
+    pub fn with_dynamic(metadata: &Metadata, node: NodeId, overrides: Overrides) -> Self {
+        Self::parse(&metadata.with_dynamic_defaults(node, overrides))
+    }
+
+    /// Returns these values without the limits that the policy does not apply.
+    fn in_effect(mut self) -> Self {
+        self.policy.delete &= self.retention_ms.is_some() || self.retention_bytes.is_some();
+        if !self.policy.delete {
+            (self.retention_ms, self.retention_bytes) = (None, None);
         }
-        Self::parse(&overrides)
+        if !self.policy.compact {
+            (self.min_compaction_lag_ms, self.delete_retention_ms) = (i64::MAX, i64::MAX);
+        }
+        self
     }
 
     /// Returns whether these defaults keep any record that `other` would delete.
@@ -202,6 +207,53 @@ impl Registration {
 }
 
 impl Metadata {
+    /// Returns the static defaults `overrides` of a node, with its dynamic ones on top.
+    fn with_dynamic_defaults(&self, node: NodeId, mut overrides: Overrides) -> Overrides {
+        for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
+            for key in KEYS.into_iter().filter_map(ConfigKey::find) {
+                if let Some(value) = self.broker_overrides(scope).get(key.broker_name) {
+                    overrides.insert(key.name.to_owned(), value.clone());
+                }
+            }
+        }
+        overrides
+    }
+
+    /// Returns the topics that would keep less if `node` had only the static defaults `given`, and
+    /// not also the `former` ones.
+    pub fn topics_kept_by(&self, node: NodeId, given: &Overrides, former: &Overrides) -> Vec<&str> {
+        let after = cleanup_overrides(given.clone());
+        let before = Overrides::from_iter(former.clone().into_iter().chain(after.clone()));
+        let defaults = [before, after].map(|it| self.with_dynamic_defaults(node, it));
+        let kept = self.topics().filter(|topic| {
+            let [before, after] = defaults.clone().map(|mut values| {
+                values.extend(cleanup_overrides(topic.overrides.clone()));
+                CleanupDefaults::parse(&values).in_effect()
+            });
+            !topic.is_internal() && before.keeps_more_than(after)
+        });
+        kept.map(|topic| &*topic.name).collect()
+    }
+
+    fn registered_defaults(&self, node: NodeId) -> Overrides {
+        let registered = self.member(node).and_then(|it| it.cleanup_defaults.clone());
+        registered.unwrap_or_default()
+    }
+
+    /// Returns the static defaults by which `node` keeps more than the built-in ones, and for which
+    /// none of the `others` has any value.
+    fn sole_defaults(&self, node: NodeId, others: &[NodeId]) -> Overrides {
+        let mut sole = keeping_more(self.registered_defaults(node));
+        for other in others {
+            if sole.is_empty() {
+                break;
+            }
+            let given = self.with_dynamic_defaults(*other, self.registered_defaults(*other));
+            sole.retain(|name, _| !given.contains_key(name));
+        }
+        sole
+    }
+
     /// Adds to a registration the node's remembered defaults, which a new disk does not have.
     pub(super) fn with_omitted_defaults(&self, node: NodeId, facts: &Registration) -> Registration {
         let mut defaults = StaticDefaults::of(facts);
@@ -244,19 +296,27 @@ impl Metadata {
             && members.all(|it| it.remembered_defaults.is_some())
     }
 
-    /// Checks that no records are kept only by defaults that `node` has from an earlier release.
+    /// Checks that no records are kept only by a default of `node` that the other brokers omit, or
+    /// that it has from an earlier release.
     pub(super) fn check_others_keep_as_much(&self, node: NodeId) -> Result<(), Refusal> {
-        if !self.is_broker(node) || !self.member(node).is_some_and(|it| it.has_older_defaults()) {
+        let Some(member) = self.member(node).filter(|_| self.is_broker(node)) else {
             return Ok(());
-        }
+        };
         let mut others = self.brokers_deciding_cleanup();
         others.retain(|other| *other != node && !self.roster().removing.contains(other));
+        let sole = self.sole_defaults(node, &others);
+        let would_delete = |other: &NodeId| {
+            let given = self.registered_defaults(*other);
+            !self.topics_kept_by(*other, &given, &sole).is_empty()
+        };
+        let is_needed = !sole.is_empty() && others.first().is_some_and(would_delete);
         let others = others
             .into_iter()
             .filter_map(|it| CleanupDefaults::of(self, it));
         let both =
             CleanupDefaults::of(self, node).zip(others.reduce(CleanupDefaults::keeping_most));
-        if !both.is_some_and(|(of_node, others)| of_node.keeps_more_than(others)) {
+        let keeps_more = both.is_some_and(|(of_node, others)| of_node.keeps_more_than(others));
+        if !(keeps_more && (is_needed || member.has_older_defaults())) {
             return Ok(());
         }
         let keys = KEYS.into_iter().filter_map(ConfigKey::find);
@@ -270,15 +330,20 @@ impl Metadata {
         Err(Refusal::NotPossible { why: why.into() })
     }
 
-    /// Returns the brokers whose defaults count. A fenced one counts only with defaults from an
-    /// earlier release, or while most are fenced: the first one to return must not decide alone.
+    /// Returns the brokers whose defaults count. A fenced one counts with defaults from an earlier
+    /// release; while most are fenced, because the first one to return must not decide alone; and
+    /// with a default that all running brokers omit, because an absent key must not delete.
     pub fn brokers_deciding_cleanup(&self) -> Vec<NodeId> {
         let members = Vec::from_iter(self.brokers().filter_map(|it| Some((it, self.member(it)?))));
-        let fenced = members.iter().filter(|(_, it)| it.state == NodeState::Gone);
-        let is_outage = fenced.count() * 2 > members.len();
-        let counted = members
-            .into_iter()
-            .filter(|(_, it)| it.state != NodeState::Gone || it.has_older_defaults() || is_outage);
+        let running = members.iter().filter(|(_, it)| it.state != NodeState::Gone);
+        let running = Vec::from_iter(running.map(|(node, _)| *node));
+        let is_outage = running.len() * 2 < members.len();
+        let counted = members.into_iter().filter(|(node, it)| {
+            it.state != NodeState::Gone
+                || it.has_older_defaults()
+                || is_outage
+                || !self.sole_defaults(*node, &running).is_empty()
+        });
         counted.map(|(node, _)| node).collect()
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::Replicas;
 use crate::roles::Role;
 use crate::test_world::World;
 use thalweg_base::random::Random;
@@ -106,6 +107,22 @@ fn a_fenced_broker_counts_only_in_an_outage_or_with_a_default_from_before_the_up
 }
 
 #[test]
+fn the_only_broker_with_a_key_that_keeps_a_topic_stays_until_the_others_have_a_value() {
+    let version = MetadataVersion::FaultModel;
+    let mut world = World::new(3, 1);
+    restart_all(&mut world, version, ["-1"; 3]);
+    (1..=2).for_each(|node| restart(&mut world, node, version, None));
+    let may_leave = |world: &World| world.metadata.check_others_keep_as_much(NodeId(3)).is_ok();
+    assert!(may_leave(&world), "there is no topic");
+
+    world.create("t", 1, Replicas::Factor(1), 1);
+    assert!(!may_leave(&world));
+
+    restart(&mut world, 1, version, Some("5"));
+    assert!(may_leave(&world));
+}
+
+#[test]
 fn limits_by_time_and_by_size_make_a_joint_one() {
     for (one, other, expected) in [
         (["-1", "9"], ["7", "-1"], Some((7, 9))),
@@ -195,16 +212,18 @@ fn random_defaults_delete_only_what_every_broker_would_and_all_of_it_with_two_ti
 }
 
 #[test]
-fn after_random_restarts_only_present_keys_count_and_fenced_brokers_only_in_an_outage() {
+fn after_random_restarts_a_fenced_broker_counts_only_in_an_outage_or_against_absent_keys() {
     for seed in 0..20 {
         let mut random = Random::with_seed(seed);
         let mut world = World::new(3, 1);
         restart_all(&mut world, MetadataVersion::FaultModel, ["5"; 3]);
+        let mut given = [Some("5"); 4];
         for _ in 0..30 {
             let node = NodeId(1 + random.below(3) as u16);
             if !world.metadata.is_live(node) {
                 let retention = [None, Some("-1"), Some("5")][random.below(3) as usize];
                 start(&mut world, node.0, MetadataVersion::FaultModel, retention);
+                given[usize::from(node.0)] = retention;
                 let expected = defaults(["delete", "-1", retention.unwrap_or("604800000")]);
                 assert_eq!(
                     CleanupDefaults::of(&world.metadata, node),
@@ -217,11 +236,11 @@ fn after_random_restarts_only_present_keys_count_and_fenced_brokers_only_in_an_o
 
             let metadata = &world.metadata;
             let live = Vec::from_iter(metadata.brokers().filter(|it| metadata.is_live(*it)));
-            let expected = if live.len() >= 2 {
-                live
-            } else {
-                metadata.brokers().collect()
-            };
+            let value = |node: &NodeId| given[usize::from(node.0)];
+            let is_absent = live.iter().all(|it| value(it).is_none());
+            let expected = Vec::from_iter(metadata.brokers().filter(|it| {
+                live.contains(it) || live.len() < 2 || is_absent && value(it) == Some("-1")
+            }));
             assert_eq!(metadata.brokers_deciding_cleanup(), expected, "seed {seed}");
             assert!(
                 metadata.check_others_keep_as_much(node).is_ok(),
