@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use thalweg::wire::messages::MetadataRequest;
+use thalweg::wire::StrBytes;
+use thalweg::wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg::wire::messages::{MetadataRequest, TopicName};
 
 use super::cluster::Nodes;
 use crate::support::{Broker, Scratch, run_failing, serve, wait_for};
@@ -57,6 +59,30 @@ fn the_first_client_finds_the_declared_topics_and_a_restart_changes_none() {
     let broker = start("orders:9:1,state:2:1:retention.ms=5,new:2:-1");
     assert_eq!(topics(&broker), ["new:2", "orders:6", "state:1"]);
     assert_eq!(configs(&broker, "state"), before);
+}
+
+#[test]
+fn a_client_that_uses_a_missing_declared_topic_gets_it_as_declared() {
+    let scratch = Scratch::new("declared-automatic");
+    let data_dir = scratch.path("data");
+    let command = with_variables(&data_dir, &[("KAFKA_CREATE_TOPICS", "state:3:1:compact")]);
+    let broker = Broker::start_command(&data_dir, command);
+    let deleted = Command::new(env!("CARGO_BIN_EXE_thalweg"))
+        .args(["topic", "delete", "state", "--bootstrap-server"])
+        .arg(broker.address.to_string())
+        .output();
+    assert!(deleted.is_ok_and(|it| it.status.success()));
+    wait_for("the deletion", || topics(&broker).is_empty().then_some(()));
+
+    let name = TopicName(StrBytes::from_static_str("state"));
+    let wanted = vec![MetadataRequestTopic::default().with_name(Some(name))];
+    let request = MetadataRequest::default().with_topics(Some(wanted));
+    (broker.connect()).call(&request.with_allow_auto_topic_creation(true), 9);
+
+    wait_for("the topic", || {
+        (topics(&broker) == ["state:3"]).then_some(())
+    });
+    assert!(configs(&broker, "state").contains("compact"));
 }
 
 #[test]

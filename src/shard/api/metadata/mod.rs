@@ -106,6 +106,7 @@ impl Shard {
                 .retain(|name| is_internal(name.as_str()) || memory.take_topic(partitions).is_ok());
             created.retain(|_| self.try_charge_mutation(context.connection, partitions));
         }
+        let commands = self.automatic_creations(&mut created);
         if created.is_empty() {
             return if options.delays_leaders && self.cluster.is_some() {
                 self.hold_metadata(context, topics, options)
@@ -113,16 +114,9 @@ impl Shard {
                 self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
             };
         }
-        let commands = created.iter().map(|name| {
+        for name in &created {
             self.audit_creation(Some(context), name);
-            let id = self.turn.new_topic_id();
-            if INTERNAL_TOPICS.contains(&name.as_str()) {
-                self.view().internal_topic_creation(name, id)
-            } else {
-                self.view().default_topic_creation(name, id, &[])
-            }
-        });
-        let commands = commands.collect();
+        }
         let call = MetadataCall {
             context,
             topics,

@@ -3,9 +3,9 @@
 //! The node proposes the commands of a CreateTopics request itself, so it needs no login and no
 //! ACL. The controller refuses a name that exists, so any number of nodes may do that at once.
 //!
-//! The first attempt precedes the opening of the listeners. Otherwise a client could create one of
-//! the topics automatically, with the defaults. If it fails, for example because brokers have yet
-//! to join, the node serves clients all the same, and tries again at each tick.
+//! The first attempt precedes the opening of the listeners. If it fails, for example because
+//! brokers have yet to join, the node serves clients all the same, and tries again at each tick. A
+//! client that asks for such a topic never gets it with the defaults.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::machine::Shard;
 use crate::message::Outcome;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::declared_topics::{CREATE_TOPICS, DeclaredTopic, declared_topics};
-use thalweg_cluster::{Metadata, Refusal};
-use thalweg_wire::ErrorCode;
+use thalweg_cluster::{Command, INTERNAL_TOPICS, Metadata, Refusal};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The declared topics that this process has not seen to exist. A topic that is deleted later
 /// therefore stays deleted until a node starts.
@@ -68,6 +68,37 @@ impl DeclaredTopics {
 }
 
 impl Shard {
+    /// Returns the commands that create the topics `names` on their first use. A declared topic is
+    /// created as declared, or else removed from `names`: the default retention could delete what
+    /// its entry keeps.
+    pub(in crate::api) fn automatic_creations(
+        &mut self,
+        names: &mut Vec<StrBytes>,
+    ) -> Vec<Command> {
+        let mut commands = Vec::new();
+        if names.is_empty() {
+            return commands;
+        }
+        let declared = declared_topics(&self.config.broker);
+        let mut memory = TopicMemory::of(&self.view());
+        names.retain(|name| {
+            let id = self.turn.new_topic_id();
+            let view = self.view();
+            commands.push(match declared.iter().find(|it| it.name == name.as_str()) {
+                Some(it) => match create_topic_command(&view, &it.to_request(), id, &mut memory) {
+                    Ok((command, _)) => command,
+                    Err(_) => return false,
+                },
+                None if INTERNAL_TOPICS.contains(&name.as_str()) => {
+                    view.internal_topic_creation(name, id)
+                }
+                None => view.default_topic_creation(name, id, &[]),
+            });
+            true
+        });
+        commands
+    }
+
     /// Proposes the declared topics that are missing. Returns whether a proposal is in flight,
     /// whose outcomes `on_declared_topics_decided` will get.
     pub(crate) fn propose_declared_topics(&mut self) -> bool {
