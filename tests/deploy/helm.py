@@ -17,7 +17,7 @@ from helm_dependency import run_as_dependency
 from helm_health import check_health_script
 from helm_release import RECORDS, SMALL, Release, manual_commands, small
 from helm_values import NODE_PORTS, check_upgrades, check_values
-from kubelet import DOMAIN, MACHINE_ADDRESS
+from kubelet import DOMAIN, MACHINE_ADDRESS, connect
 from stateful_set import start_kubernetes
 from workload import TOPIC, Workload
 
@@ -121,8 +121,12 @@ def grow_and_shrink(release: Release) -> None:
     release.remove_node(2)
     release.scale("--set nodes=1 --set removedNodes={2,3}")
     release.uninstall()
-    release.install(SECURED | {"nodes": 1})
+    release.install(SECURED | small({"log.retention.ms": 864_000_000}, nodes=1))
     release.check_records()
+    metrics = connect(release.container(1).address, 9644, 60, "HTTPS")
+    metrics.request("GET", "/metrics")
+    assert metrics.getresponse().status == 401
+    metrics.close()
     assert release.thalweg("consume kept --group readers --from-beginning --until-end") == ""
     release.uninstall()
     print("three nodes have shrunk to one, which was installed again with TLS and a login")

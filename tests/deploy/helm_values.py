@@ -34,6 +34,8 @@ REFUSED: list[tuple[Object, str]] = [
     ({"serviceMonitor": {"enabled": True}}, "networkPolicy.metricsFrom"),
     ({"serviceMonitor": {"enabled": True}, "networkPolicy": {"enabled": False}},
      "needs the Prometheus Operator"),
+    ({"serviceMonitor": {"enabled": True}, "networkPolicy": {"enabled": False},
+      "auth": {"secret": "a"}}, "networkPolicy.metricsFrom"),
     ({"fullnameOverride": "a.b"}, "becomes a host name"),
     ({"podLabels": {"app.kubernetes.io/name": "a"}}, "is managed by the chart"),
     ({"extraEnv": [{"name": "NODE_ID", "value": "7"}]}, "NODE_ID is managed by the chart"),
@@ -97,6 +99,8 @@ def check_values(api: ApiServer) -> None:
     for text in ("kind: Secret", "NetworkPolicy", "PodDisruptionBudget", "podAntiAffinity",
                  "kind: ServiceAccount", "runAsUser", "runAsGroup", "fsGroup:"):
         assert text not in rendered, text
+    with_login = api.must(template, {"auth": {"secret": "a"}})
+    assert "--metrics-login" in with_login and "HTTPS" not in with_login
     check_tiered_storage(api, template)
     apply_rendered(api)
     print("the chart passes the linter, and refuses bad values")

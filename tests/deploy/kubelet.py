@@ -10,6 +10,7 @@ import http.client
 import os
 import re
 import signal
+import ssl
 import subprocess
 import threading
 import time
@@ -35,6 +36,15 @@ POD_KEYS = """containers volumes securityContext terminationGracePeriodSeconds h
 CONTAINER_KEYS = """name image imagePullPolicy env command args ports lifecycle startupProbe
     readinessProbe livenessProbe resources securityContext volumeMounts terminationMessagePath
     terminationMessagePolicy"""
+
+
+def connect(host: str, port: int, seconds: float, scheme: str) -> http.client.HTTPConnection:
+    """Connects as a probe does, which verifies no certificate."""
+    if scheme == "HTTP":
+        return http.client.HTTPConnection(host, port, seconds)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return http.client.HTTPSConnection(host, port, timeout=seconds, context=context)
 
 
 def expand(text: str, variables: dict[str, str]) -> str:
@@ -232,7 +242,8 @@ class Pod:
             if "exec" in probe:
                 return self.execute(probe["exec"]["command"], seconds).returncode == 0
             port = self.ports[probe["httpGet"]["port"]]
-            connection = http.client.HTTPConnection(self.container.address, port, seconds)
+            connection = connect(self.container.address, port, seconds,
+                                 probe["httpGet"].get("scheme", "HTTP"))
             with contextlib.closing(connection):
                 connection.request("GET", probe["httpGet"]["path"])
                 return 200 <= connection.getresponse().status < 400

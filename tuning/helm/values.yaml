@@ -97,7 +97,8 @@ tieredStorage:
   metadataCredentials: false
 
 # Further broker keys of src/docs/config-keys.md, such as `log.retention.ms: 3d`. A change restarts
-# the pods one at a time, and an unknown key stops the first of them.
+# the pods one at a time. An unknown key stops the first of them, and so does the removal of a
+# default that keeps records: see "Defaults that delete records" in src/docs/configuration.md.
 config: {}
 
 # Topics that the brokers create when they start. An existing topic is never changed or deleted, and
@@ -171,7 +172,8 @@ networkPolicy:
     - podSelector:
         matchLabels:
           thalweg-client: "true"
-  # Who may read the metrics on port 9644, which need no login. For example:
+  # Who may read the metrics on port 9644 without a login. While this is empty, auth.secret makes
+  # them need one, as a user with Describe on the cluster, and over HTTPS with tls.secret. Example:
   #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
   metricsFrom: []
 

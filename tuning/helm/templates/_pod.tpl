@@ -1,6 +1,9 @@
 {{/* The pod template of the StatefulSet. */}}
 {{- define "thalweg.pod" -}}
 {{- $settings := cat (include "thalweg.serverProperties" .) (.Files.Get "files/start.sh") -}}
+{{- /* The metrics name topics, groups and clients. With a login, the port has the broker's TLS. */}}
+{{- $metricsLogin := and .Values.auth.secret (not .Values.networkPolicy.metricsFrom) -}}
+{{- $metricsTls := and $metricsLogin .Values.tls.secret -}}
 metadata:
   labels:
     {{- include "thalweg.selector" . | nindent 4 }}
@@ -77,7 +80,12 @@ spec:
         {{- end }}
         # The kubelet sends its probes to the pod's address.
         - --metrics=0.0.0.0:9644
+        {{- if $metricsLogin }}
+        - --metrics-login
+        {{- end }}
+        {{- if not $metricsTls }}
         - --metrics-allow-remote
+        {{- end }}
       ports:
         - name: clients
           containerPort: 9092
@@ -105,12 +113,18 @@ spec:
         httpGet:
           path: /readyz
           port: metrics
+          {{- if $metricsTls }}
+          scheme: HTTPS
+          {{- end }}
         periodSeconds: 5
         timeoutSeconds: 5
       livenessProbe:
         httpGet:
           path: /livez
           port: metrics
+          {{- if $metricsTls }}
+          scheme: HTTPS
+          {{- end }}
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6

@@ -177,7 +177,8 @@
 {{- end }}
 
 {{- if .Values.serviceMonitor.enabled }}
-  {{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.metricsFrom) }}
+  {{- if and (or .Values.networkPolicy.enabled .Values.auth.secret)
+      (not .Values.networkPolicy.metricsFrom) }}
     {{- fail "serviceMonitor.enabled needs Prometheus in networkPolicy.metricsFrom." }}
   {{- end }}
   {{- if not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1") }}
