@@ -35,11 +35,14 @@ FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/*
 # The user has the id of the one in Kafka's image, and may write to the same folders, so that mounts
-# made for that image work. So may the group root, in which OpenShift runs containers.
+# made for that image work. So may the group root, in which OpenShift runs containers. A new
+# volume takes its owner from the image's folder, hence the data directories of other images.
 # Testcontainers' Python module starts a ZooKeeper if it is not told otherwise; none is needed.
 RUN useradd --uid 1000 --user-group --home-dir /data thalweg \
     && install -d -m 775 -o thalweg -g root /data /var/lib/kafka /var/lib/kafka/data /opt/kafka \
         /etc/kafka /etc/kafka/secrets /mnt/shared/config /usr/logs \
+        /bitnami /bitnami/kafka /bitnami/kafka/data /kafka /kafka/data \
+        /tmp/kafka-logs /tmp/kraft-combined-logs \
     && ln -s /bin/true /usr/local/bin/zookeeper-server-start
 COPY --from=build /source/target/dist/thalweg /usr/local/bin/thalweg
 # Owned by the user, because Testcontainers' scripts write there.

@@ -10,6 +10,7 @@ use thalweg_log::config_table::{Expected, RECORD_BYTES_MAX};
 use super::broker_key::BrokerKey;
 use super::declared_topics::{self, CREATE_TOPICS};
 use super::listener_key::ListenerKey;
+use super::protections::unsupported;
 use super::security_keys::SecurityValues;
 use super::tier_table::{STORE_URL, may_hold_credentials};
 
@@ -83,6 +84,11 @@ impl BrokerConfig {
         self.set.get(name).map(String::as_str)
     }
 
+    /// Returns whether the key of this Kafka name is set. It may be a security key.
+    pub fn has(&self, name: &str) -> bool {
+        self.given(name).or(self.security.get(name)).is_some()
+    }
+
     /// Returns the value set for `key`, or else its default, if it has one.
     pub fn value(&self, key: &'static BrokerKey) -> Option<&str> {
         self.given(key.name).or(key.default)
@@ -146,7 +152,7 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
             "it must be a list of valid topics, NAME:PARTITIONS:REPLICAS each"
         }
         "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
-            "this broker cannot enforce a limit on the decompressed record size"
+            "this broker cannot enforce a limit on the decompressed record size; remove the key"
         }
         "max.connections.per.ip.overrides" if ip_limits(value).is_none() => {
             "it must be a list of ADDRESS:COUNT, each address once, such as 10.0.0.7:5, [::1]:9; \
@@ -159,7 +165,10 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
         "log.retention.ms" | "log.retention.minutes" | "log.retention.hours" if number == 0 => {
             "records are kept for some time, or for ever with -1"
         }
-        _ => return Ok(()),
+        name => match unsupported(name, value) {
+            Some(why) => why,
+            None => return Ok(()),
+        },
     };
     let value = value.to_owned();
     Err(BrokerConfigError::Impossible { key, value, why })

@@ -121,9 +121,7 @@ impl BrokerKey {
         let ours = Self::all().map(Self::toml_name);
         let other = IGNORED_KEYS.iter().copied().chain(SecurityKey::all());
         let other = other.map(str::to_owned);
-        // Container images take keys in the form KAFKA_NUM_PARTITIONS.
-        let dotted = name.to_lowercase().replace(['-', '_'], ".");
-        let dotted = dotted.strip_prefix("kafka.").unwrap_or(&dotted);
+        let dotted = &dotted(name);
         let changes = |known: &String| {
             let meant = osa_distance(dotted, &known.replace('-', "."));
             (meant, osa_distance(name, known))
@@ -149,6 +147,12 @@ impl BrokerKey {
             .any(|it| it.contains(self));
         !THALWEG_KEYS.contains(&self.name) && !has_table
     }
+}
+
+/// Returns a name in Kafka's style. Container images take keys in the form KAFKA_NUM_PARTITIONS.
+pub(super) fn dotted(name: &str) -> String {
+    let dotted = name.to_lowercase().replace(['-', '_'], ".");
+    dotted.strip_prefix("kafka.").unwrap_or(&dotted).to_owned()
 }
 
 /// Defines a read-only key that has an effect and takes any value of its type.

@@ -131,7 +131,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .at_least(1)
         .doc("The maximum number of members in a classic group."),
     key("group.min.session.timeout.ms", Int, "6000")
-        .at_least(1)
+        .at_least(0)
         .doc("The minimum session timeout of a classic group."),
     key("group.share.delivery.count.limit", Int, "5")
         .bounds(Between(2, 10))
@@ -298,8 +298,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key("offsets.topic.replication.factor", Short, "3")
         .bounds(Between(1, 32_767))
         .doc(
-            "The replication factor with which __consumer_offsets is created; capped at the \
-             number of nodes.",
+            "The replication factor with which the internal topics are created, unless that of \
+             transactions or share groups is set higher; capped at the number of nodes.",
         ),
     optional("peer.address", String).doc(
         "HOST:PORT on which this node listens for the other nodes, if `peers` is not set. Without \
@@ -336,18 +336,30 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     optional("shards", Int)
         .bounds(Between(1, 256))
         .doc("Shards of a new data directory. Not set: as many as cores."),
+    optional("share.coordinator.state.topic.min.isr", Short)
+        .at_least(1)
+        .doc("The min.insync.replicas with which __share_group_state is created, if above 1."),
     key("share.coordinator.state.topic.num.partitions", Int, "50")
         .at_least(1)
         .doc("The partition count with which __share_group_state is created."),
+    optional("share.coordinator.state.topic.replication.factor", Short)
+        .at_least(1)
+        .doc("Replaces offsets.topic.replication.factor if it is higher."),
     key("socket.request.max.bytes", Int, "104857600")
         .at_least(1024)
         .doc("The maximum request size; capped at 100 MiB."),
     key("transaction.max.timeout.ms", Int, "900000")
         .at_least(1)
         .doc("The maximum transaction timeout that a producer may request."),
+    optional("transaction.state.log.min.isr", Int)
+        .at_least(1)
+        .doc("The min.insync.replicas with which __transaction_state is created, if above 1."),
     key("transaction.state.log.num.partitions", Int, "50")
         .at_least(1)
         .doc("The partition count with which __transaction_state is created."),
+    optional("transaction.state.log.replication.factor", Short)
+        .at_least(1)
+        .doc("Replaces offsets.topic.replication.factor if it is higher."),
     key("transactional.id.expiration.ms", Int, "604800000")
         .at_least(1)
         .doc("How long an idle transactional id is remembered."),

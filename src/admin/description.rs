@@ -8,6 +8,14 @@ use super::broker_key::{BrokerKey, Update};
 use super::in_force::{InForce, UNIT_SYNONYMS};
 use super::listener_key::ListenerKey;
 
+/// The keys that Kafka lists only while they are set. Cruise Control waits for them to disappear
+/// after a throttled move.
+const THROTTLES: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
@@ -113,6 +121,7 @@ pub fn describe_broker<'a>(
     let keys = BrokerKey::all();
     let keys = keys.filter(move |key| wanted.is_none_or(|names| names.contains(&key.name)));
     let keys = keys.map(move |key| broker_key(key, broker));
+    let keys = keys.filter(|it| it.source != Source::Default || !THROTTLES.contains(&&*it.name));
     let per_listener = broker
         .listener_keys()
         .map(move |of| listener_key(&of, broker));
@@ -285,9 +294,29 @@ mod tests {
         assert_eq!((all, few), (TOPIC_CONFIGS.len() - 1, 1), "no mirror.state");
         assert_eq!(
             describe_broker(broker, None).count(),
-            BrokerKey::all().count()
+            BrokerKey::all().count() - THROTTLES.len()
         );
     }
+
+    #[test]
+    fn a_throttle_is_listed_only_while_it_is_set() {
+        let fixed = BrokerConfig::default();
+        for name in THROTTLES {
+            let set = Overrides::from([(name.to_owned(), "5".to_owned())]);
+            let unset = InForce::fixed(&fixed);
+            let per_broker = InForce { own: &set, ..unset };
+            let cluster = InForce {
+                cluster: &set,
+                ..unset
+            };
+
+            let counts =
+                [per_broker, cluster, unset].map(|it| describe_broker(it, Some(&[name])).count());
+
+            assert_eq!(counts, [1, 1, 0], "{name}");
+        }
+    }
+
     #[test]
     fn a_broker_key_lists_all_sources_and_the_cluster_resource_only_cluster_defaults() {
         let key = BrokerKey::find("message.max.bytes").expect("a key");

@@ -2,6 +2,7 @@
 
 /// Keys that are accepted in a config file and logged as ignored, sorted by name. Includes the
 /// ZooKeeper and message format keys that Kafka 4 removed, since Kafka 3 files still have them.
+/// `protections` refuses those values of them that would protect records or restrict clients.
 pub const IGNORED_KEYS: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -206,9 +207,7 @@ pub const IGNORED_KEYS: &[&str] = &[
     "share.coordinator.load.buffer.size",
     "share.coordinator.snapshot.update.records.per.snapshot",
     "share.coordinator.state.topic.compression.codec",
-    "share.coordinator.state.topic.min.isr",
     "share.coordinator.state.topic.prune.interval.ms",
-    "share.coordinator.state.topic.replication.factor",
     "share.coordinator.state.topic.segment.bytes",
     "share.coordinator.threads",
     "share.coordinator.write.timeout.ms",
@@ -230,8 +229,6 @@ pub const IGNORED_KEYS: &[&str] = &[
     "transaction.abort.timed.out.transaction.cleanup.interval.ms",
     "transaction.remove.expired.transaction.cleanup.interval.ms",
     "transaction.state.log.load.buffer.size",
-    "transaction.state.log.min.isr",
-    "transaction.state.log.replication.factor",
     "transaction.state.log.segment.bytes",
     "transaction.two.phase.commit.enable",
     "unclean.leader.election.interval.ms",

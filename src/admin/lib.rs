@@ -21,6 +21,7 @@ mod group_bounds;
 mod ignored_keys;
 pub mod listener_key;
 mod no_op_table;
+pub mod protections;
 pub mod security_keys;
 pub mod security_table;
 mod streams_table;

@@ -13,6 +13,12 @@ use super::error::AdminError;
 use super::in_force::InForce;
 
 const INTERNAL_FACTOR_KEY: &str = "offsets.topic.replication.factor";
+/// The internal topics share their replica sets, so all get the highest of these factors.
+const INTERNAL_FACTOR_KEYS: [&str; 3] = [
+    INTERNAL_FACTOR_KEY,
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+];
 
 /// The cluster state and broker config that replica placement depends on.
 #[derive(Clone, Copy)]
@@ -29,23 +35,28 @@ impl PlacementContext<'_> {
     /// Returns the default replication factor. For internal topics it is capped at the number of
     /// nodes, so that groups are always available.
     pub fn default_replicas(self, is_internal: bool) -> Replicas {
-        let (name, max) = if is_internal {
+        let (factor, max) = if is_internal {
             let hosts = self
                 .known
                 .brokers()
                 .filter(|node| self.known.takes_replicas(*node));
-            (INTERNAL_FACTOR_KEY, hosts.count())
+            (internal_factor(self.broker), hosts.count())
         } else {
-            ("default.replication.factor", usize::from(u16::MAX))
+            let factor = self.broker.number("default.replication.factor");
+            (factor, usize::from(u16::MAX))
         };
-        let factor = self.broker.number(name).unwrap_or(1);
-        Replicas::Factor(factor.clamp(1, max.max(1) as i64) as u16)
+        Replicas::Factor(factor.unwrap_or(1).clamp(1, max.max(1) as i64) as u16)
     }
 
     /// Returns the placement of an auto-created or internal topic.
     pub fn default_placement(self, is_internal: bool) -> Placement {
+        self.default_placement_with(&Overrides::new(), is_internal)
+    }
+
+    /// Like `default_placement`, for a topic that is created with these `configs`.
+    pub fn default_placement_with(self, configs: &Overrides, is_internal: bool) -> Placement {
         let replicas = self.default_replicas(is_internal);
-        let placement = self.placement(replicas, &Overrides::new(), is_internal);
+        let placement = self.placement(replicas, configs, is_internal);
         self.on_founder(&placement).unwrap_or(placement)
     }
 
@@ -143,6 +154,11 @@ impl PlacementContext<'_> {
     }
 }
 
+fn internal_factor(broker: InForce<'_>) -> Option<i64> {
+    let factors = INTERNAL_FACTOR_KEYS.into_iter();
+    factors.filter_map(|name| broker.number(name)).max()
+}
+
 /// Sets the default replication factor and min ISR for the cluster size, unless configured: 2 and 1
 /// for two nodes, 3 and 2 for more. A later call replaces the values of an earlier one.
 pub fn replicate(broker: &mut BrokerConfig, nodes: usize) {
@@ -173,9 +189,11 @@ pub fn configured_defaults(broker: &BrokerConfig) -> BrokerDefaults {
             .filter(|_| !broker.derived.contains(name))?;
         Some(u16::try_from(broker.number(name)?).unwrap_or(u16::MAX))
     };
+    let has_factor = INTERNAL_FACTOR_KEYS.iter().any(|name| broker.has(name));
+    let factor = internal_factor(InForce::fixed(broker)).filter(|_| has_factor);
     BrokerDefaults {
         min_isr: configured(MIN_ISR_KEY),
-        internal_factor: configured(INTERNAL_FACTOR_KEY),
+        internal_factor: factor.and_then(|it| u16::try_from(it).ok()),
     }
 }
 
@@ -258,6 +276,34 @@ mod tests {
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "1")]), 1);
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "3")]), 3);
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "9")]), 3);
+    }
+
+    #[test]
+    fn internal_topics_get_the_highest_factor_also_from_a_separate_controller() {
+        let metadata = three_nodes();
+        for (offsets, other, expected) in [(1, 3, 3), (2, 1, 2), (1, 1, 1)] {
+            for name in &INTERNAL_FACTOR_KEYS[1..] {
+                let mut broker = BrokerConfig::default();
+                for (name, value) in [(INTERNAL_FACTOR_KEY, offsets), (*name, other)] {
+                    let key = BrokerKey::find(name).expect("it is a key");
+                    broker.set(key, &value.to_string()).expect("it is a number");
+                }
+                let controller =
+                    with_defaults(&BrokerConfig::default(), configured_defaults(&broker));
+
+                let factors = [&broker, &controller].map(|fixed| {
+                    let context = PlacementContext {
+                        known: &metadata,
+                        broker: InForce::fixed(fixed),
+                        decides_alone: None,
+                        listed: 3,
+                    };
+                    count(&context.default_replicas(true))
+                });
+
+                assert_eq!(factors, [expected; 2], "{name}={other}");
+            }
+        }
     }
 
     #[test]

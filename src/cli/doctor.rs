@@ -131,7 +131,6 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
         secret_file: options.cluster.peer_secret_file.as_deref(),
     };
     findings.extend(peers::check(connector, overrides, &file.broker, first)?);
-    findings.extend(file.check_guards());
     findings.extend(certificates::check(&file.broker)?);
     findings.extend(bucket::check(&file.broker)?);
     findings.extend(bucket::check_running(connector, first));

@@ -81,7 +81,7 @@ pub fn run(
         let storage = requirements::check_data_dirs(paths, settings.allow_buffered, free_min)?;
         let cluster = (peers.as_ref()).map(|peers| Arc::new(peers.config(&addresses, manifest)));
         security.start(&settings.broker, manifest, cluster.as_deref())?;
-        security.warn(&settings.broker, &addresses.listeners, &settings.notes);
+        security.warn(&settings.broker, &addresses.listeners);
         bind::warn_if_no_secret(settings.peers.as_ref());
         let startup = Startup {
             memory: MemoryBudget::new(machine.memory, manifest.shards.len(), &settings.broker),
@@ -147,13 +147,10 @@ fn open_data_dir(
     let batch_max = ByteCount(batch_max.map_or(0, i64::unsigned_abs));
     let mut data_dir = DataDir::open_for(&settings.directories, new, batch_max, peers.is_some())?;
     settings.notes.extend(journal_files::check(&data_dir)?);
-    peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
-    let notes = omitted_defaults::restore(
-        &data_dir.path,
-        &mut settings.broker,
-        &settings.bitnami_defaults,
-    )?;
+    let (broker, bitnami) = (&mut settings.broker, &settings.bitnami_defaults);
+    let notes = omitted_defaults::restore(&data_dir, broker, bitnami)?;
     settings.notes.extend(notes);
+    peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
     settings.create_store_directory();
     Ok(data_dir)
 }

@@ -7,7 +7,6 @@ ELIGIBLE = "eligible leader replicas make it a config of the cluster in Kafka"
 NODE = "the data directory knows the node's id; nobody need tell it"
 OWN = "Kafka has nothing of the kind"
 INTERNAL = "internal in Kafka, which does not tell of it"
-UNTOLD = "Kafka lets it be set, and does not tell of it until then"
 
 # In both, with another value, source or flag.
 DIFFERENT = {
@@ -25,7 +24,11 @@ DIFFERENT = {
         "min.insync.replicas": ELIGIBLE,
         "offsets.topic.replication.factor": STARTED,
         "process.roles": STARTED,
+        "share.coordinator.state.topic.min.isr": STARTED,
+        "share.coordinator.state.topic.replication.factor": STARTED,
         "socket.request.max.bytes": STARTED,
+        "transaction.state.log.min.isr": STARTED,
+        "transaction.state.log.replication.factor": STARTED,
     },
 }
 
@@ -49,12 +52,10 @@ OURS_ONLY = {
         "cpu.pinning.enable": OWN,
         "create.topics": OWN,
         "driver": OWN,
-        "follower.replication.throttled.rate": UNTOLD,
         "group.streams.acceptable.recovery.lag": INTERNAL,
         "group.streams.task.offset.interval.ms": INTERNAL,
         "idle.poll.us": OWN,
         "index.cache.bytes": OWN,
-        "leader.replication.throttled.rate": UNTOLD,
         "listener.ids.max": OWN,
         "listener.layout": OWN,
         "journal.pack.enable": OWN,
@@ -72,7 +73,6 @@ OURS_ONLY = {
         "peer.secret.file": OWN,
         "remote.log.storage.metadata.credentials.enable": OWN,
         "remote.log.storage.url": OWN,
-        "replica.alter.log.dirs.io.max.bytes.per.second": UNTOLD,
         "request.memory.bytes": OWN,
         "shards": OWN,
         "zero.copy.send": OWN,

@@ -174,13 +174,11 @@ fn a_running_broker_that_advertises_a_closed_port_is_a_problem() {
 }
 
 #[test]
-fn the_listeners_of_a_configuration_file_are_checked_and_its_guards_are_reported() {
+fn the_listeners_of_a_configuration_file_are_checked() {
     let scratch = Scratch::new("doctor-file");
     let (in_file, of_flag) = (free_port(), free_port());
     let path = scratch.path("server.properties");
-    let text = format!(
-        "listeners=PLAINTEXT://127.0.0.1:{in_file}\ncreate.topic.policy.class.name=a.Policy\n"
-    );
+    let text = format!("listeners=PLAINTEXT://127.0.0.1:{in_file}\n");
     std::fs::write(&path, text).expect("written");
     let run = |flags: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
@@ -197,7 +195,4 @@ fn the_listeners_of_a_configuration_file_are_checked_and_its_guards_are_reported
         let (_, found, _) = report.finding("listen");
         assert!(found.contains(&format!("127.0.0.1:{port}")), "{found}");
     }
-    let (state, found, _) = report.finding("guard");
-    assert_eq!(state, "advice");
-    assert!(found.contains("class.name is NOT ENFORCED"), "{found}");
 }

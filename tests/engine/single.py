@@ -108,6 +108,15 @@ def check_volume(folder: Path) -> None:
         assert read("orders") == "before the stop\nbefore the kill\nafter the restart\n"
     podman("volume", "rm", "thalweg-data")
 
+    # A Compose file for Confluent's or Bitnami's image mounts its volume elsewhere.
+    for path in "/var/lib/kafka/data", "/bitnami":
+        arguments = ["-v", f"other:{path}", *documented("-p")]
+        with broker(folder, arguments):
+            client("produce orders", f"{path}\n")
+        with broker(folder, arguments):
+            assert read("orders") == f"{path}\n"
+        podman("volume", "rm", "other")
+
 
 def describe(topic: str) -> tuple[int, int, str]:
     """Returns a topic's partitions, replicas and cleanup policy, as librdkafka gets them."""

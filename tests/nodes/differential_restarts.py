@@ -51,6 +51,17 @@ def stop(broker):
     broker.processes[1].wait(60)
 
 
+def accept_built_in_defaults(broker):
+    """Unlike Kafka, Thalweg refuses to lose a default that keeps a topic's records."""
+    broker.start(1)
+    assert broker.processes[1].wait(60) == 78
+    broker.options += ["--override=log.retention.hours=168", "--override=log.cleanup.policy=delete"]
+    broker.start(1)
+    broker.await_ready()
+    stop(broker)
+    broker.options.clear()
+
+
 def play(broker, defaults):
     """Removes the defaults and moves the directory. Returns what a client has seen."""
     broker.await_ready()
@@ -59,6 +70,8 @@ def play(broker, defaults):
     first = init_producer(broker)
     stop(broker)
     defaults.clear()
+    if isinstance(broker, SingleNode):
+        accept_built_in_defaults(broker)
     shutil.copytree(shutil.move(broker.data(1), f"{broker.folder}/former"), broker.data(1))
     broker.start(1)
     broker.await_ready()

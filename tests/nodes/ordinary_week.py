@@ -75,7 +75,10 @@ def remove_a_default(week):
     for node in week.nodes:
         with week.stopped(node):
             week.defaults[node] = []
-        week.await_log(node, "has been removed")
+            week.start(node)
+            assert week.processes.pop(node).wait(TIMEOUT_S) == 78
+            week.await_log(node, "start once with log.retention.ms=604800000")
+            week.defaults[node] = ["--override", "log.retention.ms=604800000"]
         week.settle()
         assert ("differing_defaults" in week.holds()) == (node < 3)
         week.until("the metric agrees",

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use thalweg::wire::ErrorCode;
-use thalweg::wire::messages::DescribeLogDirsRequest;
+use thalweg::wire::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
+use thalweg::wire::{ErrorCode, StrBytes};
 
+use super::cluster::Nodes;
 use crate::support::client::Received;
 use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 
@@ -333,4 +334,38 @@ fn with_json_the_banner_is_one_object() {
         (Some(2), Some(2))
     );
     assert_eq!(banner["is_new"].as_bool(), Some(true));
+}
+
+#[test]
+fn the_transaction_log_gets_its_own_replication_factor_and_min_isr() {
+    let mut nodes = Nodes::down("cluster-transaction-log");
+    let flags = [
+        "--override=offsets.topic.replication.factor=1",
+        "--override=min.insync.replicas=1",
+        "--override=transaction.state.log.replication.factor=3",
+        "--override=transaction.state.log.min.isr=2",
+        "--override=transaction.state.log.num.partitions=1",
+    ];
+    (0..3).for_each(|node| nodes.start_with_peers(node, &flags));
+    wait_for("the cluster", || nodes.run("cluster status --check", ""));
+    let address = ([127, 0, 0, 1], nodes.ports[0][0]).into();
+    let find = FindCoordinatorRequest::default().with_key_type(1);
+    let find = find.with_key(StrBytes::from_static_str("a"));
+
+    wait_for("three replicas", || {
+        let mut client = Client::try_connect(address).ok()?;
+        client.call(&find, 2);
+        let all = MetadataRequest::default().with_topics(None);
+        let topic = client.call(&all, 9).topics.pop()?;
+        (topic.partitions[0].isr_nodes.len() == 3).then_some(())
+    });
+
+    let configs = nodes.run("config describe --topic __transaction_state", "");
+    let configs = configs.expect("it exists");
+    let is_minimum = |it: &str| {
+        it.split_whitespace()
+            .take(2)
+            .eq(["min.insync.replicas", "2"])
+    };
+    assert!(configs.lines().any(is_minimum), "{configs}");
 }

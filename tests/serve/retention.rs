@@ -1,12 +1,13 @@
 //! Tests that time-based retention spares newly appended records with old timestamps, as when last
-//! month's data is copied and consumed shortly afterwards.
+//! month's data is copied and consumed shortly afterwards, and that an absent key never deletes.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use thalweg::wire::batch::BatchBuilder;
 
 use crate::support::client::now;
-use crate::support::{Broker, Scratch, wait_for};
+use crate::support::{Broker, Scratch, run_failing, serve, wait_for};
 
 #[test]
 fn old_records_that_are_copied_stay_for_the_interval_and_a_reader_gets_them() {
@@ -31,4 +32,86 @@ fn old_records_that_are_copied_stay_for_the_interval_and_a_reader_gets_them() {
     let stayed = started.elapsed();
     assert!(stayed >= INTERVAL, "deleted after {stayed:?}");
     assert!(read > 0, "nobody could read it");
+}
+
+fn run(broker: &Broker, command: &str) {
+    let output = Command::new(env!("CARGO_BIN_EXE_thalweg"))
+        .args(command.split(' '))
+        .arg(format!("--bootstrap-server={}", broker.address))
+        .output()
+        .expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_start_without_a_default_that_keeps_records_is_refused_until_the_key_is_given() {
+    let compacted = "topic create t --config cleanup.policy=compact";
+    let in_group = "consume t --group g --from-beginning --until-end";
+    for (former, commands, accepting) in [
+        (
+            "log.retention.hours=-1",
+            &["topic create t"][..],
+            "log.retention.ms=604800000",
+        ),
+        (
+            "log.cleanup.policy=compact",
+            &["topic create t"],
+            "log.cleanup.policy=delete",
+        ),
+        (
+            "log.cleaner.min.compaction.lag.ms=1h",
+            &[compacted],
+            "log.cleaner.min.compaction.lag.ms=0",
+        ),
+        (
+            "offsets.retention.minutes=99999",
+            &["topic create t", in_group],
+            "offsets.retention.minutes=10080",
+        ),
+    ] {
+        let scratch = Scratch::new("serve-lost-default");
+        let data = scratch.path("data");
+        let flags = |setting| ["--dev", "--cores", "1", "--override", setting];
+        let broker = Broker::start(&data, &flags(former));
+        commands.iter().for_each(|it| run(&broker, it));
+        broker.kill();
+
+        // A refused start must not forget the key.
+        for _ in 0..2 {
+            let (code, output) = run_failing(serve(&data, &flags(former)[..3]));
+            assert_eq!(code, Some(78), "{output}");
+            assert!(output.contains(accepting), "{output}");
+        }
+
+        Broker::start(&data, &flags(accepting)).kill();
+        Broker::start(&data, &flags(accepting)[..3]).kill();
+    }
+}
+
+#[test]
+fn a_default_that_no_topic_follows_may_be_removed() {
+    let scratch = Scratch::new("serve-unused-default");
+    let data = scratch.path("data");
+    let flags = [
+        "--dev",
+        "--cores=1",
+        "--override=log.retention.hours=-1",
+        "--override=log.cleaner.delete.retention.ms=30d",
+        "--override=log.cleaner.min.compaction.lag.ms=1h",
+    ];
+    let broker = Broker::start(&data, &flags);
+    run(&broker, "topic create own --config retention.ms=1h");
+    run(
+        &broker,
+        "topic create table --config cleanup.policy=compact --config delete.retention.ms=1h",
+    );
+    run(
+        &broker,
+        "config set --all-brokers log.cleaner.min.compaction.lag.ms=1h",
+    );
+    broker.kill();
+
+    let banner = Broker::start(&data, &flags[..2]).banner();
+
+    assert_eq!(banner.matches("has been removed").count(), 3, "{banner}");
 }

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
-use thalweg_admin::{BrokerConfig, BrokerKey, InForce, Named};
+use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
-use thalweg_cluster::cleanup_defaults::keeping_more;
 use thalweg_log::Overrides;
 
-use super::{KeyPositions, canonical_name, guards, image_security, set};
+use super::{
+    KeyPositions, bitnami, canonical_name, dropped_protection, image_security, near_miss, set,
+};
 
 const PREFIX: &str = "KAFKA_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
@@ -41,13 +42,13 @@ pub struct Environment {
 /// variables count as unset, since Docker Compose passes unset variables as empty.
 ///
 /// # Errors
-/// The value of a known key is invalid.
+/// The value of a known key is invalid, or a variable that protects would be dropped.
 pub fn read(
     variables: impl Iterator<Item = (String, String)>,
     config: &mut BrokerConfig,
 ) -> Result<Environment, Failure> {
     let mut found = Environment::default();
-    let mut ignored = Vec::new();
+    let (mut ignored, mut unknown) = (Vec::new(), Vec::new());
     // Sort by name, so that warnings and errors have a deterministic order.
     let mut variables: BTreeMap<_, _> = variables.collect();
     apply_topics_separator(&mut variables);
@@ -68,29 +69,24 @@ pub fn read(
             ));
             continue;
         }
-        if let Some(key) = bitnami_key(&name)
-            && let Some(defaults) = defaults_keeping_more(&key, &value)
-        {
-            // In the order of the names, a smaller unit of time comes later and takes precedence.
-            found.bitnami_defaults.extend(defaults);
-            continue;
-        }
         if BrokerKey::look_up(&key) == Named::Unknown {
-            let nearest = BrokerKey::nearest(&key);
-            ignored.push(nearest.map_or(name.clone(), |key| format!("{name} (is it {key}?)")));
+            unknown.push((name, key, value));
             continue;
         }
         super::check_resolved(&key, &value).map_err(wrong)?;
-        match set(config, &key, &value).map_err(wrong)? {
-            Some(note) if guards::is_warning(&note) => found.notes.push(format!("{name}: {note}")),
-            Some(_) => ignored.push(name.clone()),
-            None => {}
-        }
+        let note = set(config, &key, &value).map_err(wrong)?;
+        ignored.extend(note.map(|_| name.clone()));
         let key = canonical_name(&key).into_owned();
         found.positions.0.insert(key, name);
     }
     image_security::read_stores(&variables, config)?;
+    bitnami::check_security(&variables, config)?;
+    for (name, key, value) in unknown {
+        let read = read_unknown(&name, &key, &value, config, &mut found.bitnami_defaults);
+        ignored.extend(read.map_err(|why| Failure::config(format!("{name}: {why}")))?);
+    }
     if !ignored.is_empty() {
+        ignored.sort();
         let message = format!("without effect here: {}", ignored.join(", "));
         found.notes.push(message);
     }
@@ -108,24 +104,32 @@ fn apply_topics_separator(variables: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Returns the topic default that a broker key sets, if it keeps more than the built-in one.
-fn defaults_keeping_more(key: &str, value: &str) -> Option<Overrides> {
-    let mut alone = BrokerConfig::default();
-    set(&mut alone, key, value).ok()?;
-    Some(keeping_more(InForce::fixed(&alone).topic_defaults())).filter(|it| !it.is_empty())
-}
-
-/// Returns the keys and values of Bitnami's `KAFKA_CFG_*` variables, without applying them.
-pub(crate) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String> {
-    let non_empty = variables
-        .iter()
-        .filter(|(_, value)| !value.trim().is_empty());
-    let keys = non_empty.filter_map(|(name, value)| Some((bitnami_key(name)?, value.clone())));
-    keys.collect()
-}
-
-fn bitnami_key(name: &str) -> Option<String> {
-    Some(key_of(name)?.strip_prefix("cfg.")?.to_owned())
+/// Handles a variable that is no key, once all keys are set. Returns its description if it is
+/// ignored.
+fn read_unknown(
+    name: &str,
+    key: &str,
+    value: &str,
+    config: &mut BrokerConfig,
+    bitnami_defaults: &mut Overrides,
+) -> Result<Option<String>, String> {
+    let of_bitnami = bitnami::key_of(name);
+    if let Some(key) = &of_bitnami
+        && bitnami::apply(key, value, config, bitnami_defaults)?
+    {
+        return Ok(None);
+    }
+    let written = of_bitnami.as_deref().unwrap_or(key);
+    if BrokerKey::look_up(written) == Named::Unknown
+        && let Some(meant) = dropped_protection(config, written, value)
+    {
+        let variable = format!("{PREFIX}{}", meant.to_uppercase().replace('.', "_"));
+        return Err(near_miss(written, &variable));
+    }
+    Ok(Some(match BrokerKey::nearest(key) {
+        Some(key) => format!("{name} (is it {key}?)"),
+        None => name.to_owned(),
+    }))
 }
 
 /// Defaults `listeners` to the advertised ports on all interfaces, as Apache Kafka's image does.
@@ -157,7 +161,7 @@ fn on_all_addresses(advertised: &str) -> String {
 }
 
 /// Converts a variable name to a config key: `_` is a dot, `__` is `_`, and `___` is `-`.
-fn key_of(variable: &str) -> Option<String> {
+pub(super) fn key_of(variable: &str) -> Option<String> {
     let key = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let key = key.replace("___", "-").replace("__", "\0");
     Some(key.replace('_', ".").replace('\0', "_"))

@@ -7,8 +7,8 @@
 //!
 //! Errors include the file, line and column, and suggest the closest known key.
 
+pub(crate) mod bitnami;
 pub mod environment;
-pub(crate) mod guards;
 pub(crate) mod image_security;
 mod toml_file;
 
@@ -18,6 +18,7 @@ use std::path::Path;
 
 use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::declared_topics::{self, CREATE_TOPICS};
+use thalweg_admin::protections::{misspelled, misspelled_for_listener, unsupported};
 use thalweg_admin::tier_table::STORE_URL;
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
@@ -31,6 +32,13 @@ pub use properties::{ConfigFileError, Entry, Position, entries_of_properties, pr
 /// Maximum number of unknown keys listed. In an unrelated text file, every line is an unknown key.
 const SHOWN_KEYS_MAX: usize = 100;
 const SHOWN_CHARS_MAX: usize = 60;
+
+/// Kafka 3's limit for both directions, and the keys that have replaced it (KIP-937).
+const TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = [
+    "log.message.timestamp.after.max.ms",
+    "log.message.timestamp.before.max.ms",
+];
 
 /// The origin of each key, by its Kafka name: `FILE:LINE:COLUMN` or an environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,7 +84,8 @@ fn canonical_name(key: &str) -> Cow<'_, str> {
 /// The policy for unknown and duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPolicy {
-    /// As in Kafka: ignore unknown keys, and use the last of duplicates. Both are logged.
+    /// As in Kafka: ignore unknown keys, and use the last of duplicates. Both are logged. A near
+    /// miss of a key that protects is rejected.
     Kafkas,
     /// Reject unknown keys.
     Strict,
@@ -209,12 +218,45 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
             };
             config.security.set(&found, &value).map(|()| None)
         }
-        Named::WithoutMeaning => {
-            let no_effect = || format!("{key} has no effect on this broker");
-            Ok(Some(guards::warning(key, value).unwrap_or_else(no_effect)))
-        }
+        Named::WithoutMeaning => set_without_meaning(config, key, value),
         Named::Unknown => Err(format!("unknown key {}", with_nearest(key))),
     }
+}
+
+/// Handles one of Kafka's keys that this broker lacks. Only one that protects nothing is ignored.
+fn set_without_meaning(
+    config: &mut BrokerConfig,
+    key: &str,
+    value: &str,
+) -> Result<Option<String>, String> {
+    if let Some(why) = unsupported(key, value) {
+        return Err(format!("{key} is not possible: {why}"));
+    }
+    if let Some(meant) = misspelled_for_listener(key, value) {
+        return Err(near_miss(key, &format!("listener.name.NAME.{meant}")));
+    }
+    if key == TIMESTAMP_DIFFERENCE && value.trim().parse().is_ok_and(|it: i64| it < i64::MAX) {
+        for limit in TIMESTAMP_LIMITS {
+            if !config.has(limit) {
+                set(config, limit, value)?;
+            }
+        }
+        return Ok(None);
+    }
+    Ok(Some(format!("{key} has no effect on this broker")))
+}
+
+/// Returns the key that the unknown `key` misspells, if that protects and `config` lacks it.
+fn dropped_protection(config: &BrokerConfig, key: &str, value: &str) -> Option<String> {
+    misspelled(key, value).filter(|meant| !config.has(meant))
+}
+
+fn near_miss(written: &str, meant: &str) -> String {
+    format!(
+        "unknown key '{}', without which the broker may protect less; write '{meant}', or remove \
+         it",
+        visible(written)
+    )
 }
 
 /// Validates `create.topics`, and returns it on one line, with plain numbers in its topic configs.
@@ -305,6 +347,11 @@ fn apply(
     let message = unknown_keys_message(&unknown);
     if policy != KeyPolicy::Kafkas {
         return Err(first.at.error(message));
+    }
+    for entry in &unknown {
+        if let Some(meant) = dropped_protection(config, &entry.key, &entry.value) {
+            return Err(entry.at.error(near_miss(&entry.key, &meant)));
+        }
     }
     notes.push((first.at, format!("ignored, as in Kafka: {message}")));
     Ok(notes)

@@ -177,6 +177,53 @@ fn keys_that_kafka_ignores_are_ignored_with_one_notice_that_lists_them_all() {
 }
 
 #[test]
+fn a_setting_that_protects_is_refused_rather_than_dropped() {
+    for (setting, remedy) in [
+        ("log.retention.hour=-1", "write 'log.retention.hours'"),
+        ("authorizer.class.nam=a.B", "write 'authorizer.class.name'"),
+        (
+            "listener.name.a.ssl.client.aut=required",
+            ".ssl.client.auth'",
+        ),
+        ("log.cleaner.enable=false", "min.compaction.lag.ms"),
+        ("log.cleaner.threads=0", "min.compaction.lag.ms"),
+        ("create.topic.policy.class.name=a.B", "ACLs"),
+        ("alter.config.policy.class.name=a.B", "ACLs"),
+        ("client.quota.callback.class=a.B", "kafka-configs"),
+        ("connection.failed.authentication.delay.ms=5000", "100 ms"),
+    ] {
+        let entries = parse_properties(&format!("plugin.key=1\n{setting}")).expect(setting);
+
+        let refusal = apply(&entries, KeyPolicy::Kafkas, &mut BrokerConfig::default());
+
+        let refusal = refusal.expect_err(setting);
+        assert_eq!(refusal.at.line, 2, "{refusal:?}");
+        assert!(refusal.message.contains(remedy), "{refusal:?}");
+    }
+}
+
+#[test]
+fn the_same_keys_start_a_broker_if_they_protect_nothing_or_the_right_key_is_set() {
+    applied(
+        "log.cleaner.enable=true\ncreate.topic.policy.class.name=\n\
+         connection.failed.authentication.delay.ms=100\n\
+         log.retention.hour=-1\nlog.retention.hours=5",
+    );
+}
+
+#[test]
+fn kafka_3s_limit_on_timestamps_sets_those_of_its_successors_that_are_not_set() {
+    let limits = |text: String| TIMESTAMP_LIMITS.map(|key| applied(&text).0.number(key));
+    let [after, _] = TIMESTAMP_LIMITS;
+
+    let limited = limits(format!("{after}=7\n{TIMESTAMP_DIFFERENCE}=5"));
+    let unlimited = limits(format!("{TIMESTAMP_DIFFERENCE}={}", i64::MAX));
+
+    assert_eq!(limited, [Some(7), Some(5)]);
+    assert_eq!(unlimited, [Some(3_600_000), Some(i64::MAX)]);
+}
+
+#[test]
 fn the_list_of_unknown_keys_is_truncated() {
     let line = "\u{a0}all_work_and_no_play_makes_a_dull_configuration_which_is_a_pity\n";
     let text: String = (0..200).map(|count| format!("{count}{line}")).collect();

@@ -1,32 +1,47 @@
 //! The defaults for retention and compaction that a start's configuration omits.
 //!
-//! As in Kafka, the built-in default then applies, and the start warns if that deletes more. There
-//! are two exceptions: a value that release 0.3.0 has remembered stays until its key is set, and a
-//! value of Bitnami's variables applies if it keeps more.
+//! An absent key never deletes: if the last start has kept more than the built-in default, and a
+//! topic follows that default, the start is refused until the key is given. Otherwise the built-in
+//! default applies, as in Kafka, with two exceptions: a value that release 0.3.0 has remembered
+//! stays until its key is set, and a value of Bitnami's variables applies if it keeps more.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use thalweg_admin::{BrokerConfig, InForce};
+use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
+use thalweg_admin::{BrokerConfig, BrokerKey, InForce};
+use thalweg_base::NodeId;
 use thalweg_base::failure::Failure;
+use thalweg_cluster::Metadata;
 use thalweg_cluster::cleanup_defaults::{keeping_more, omitted};
 use thalweg_log::{ConfigKey, Overrides};
 
+use super::DataDir;
 use super::files::replace_file;
+use super::journals::open_metadata;
 use crate::config_file;
 
 /// The defaults that release 0.3.0 has remembered, by topic key. No entry is ever added.
 const REMEMBERED_FILE: &str = "cleanup-defaults.json";
-/// The defaults of the last start that keep more than the built-in ones, only for the warning.
+/// The defaults of the last start that keep more than the built-in ones, by topic key, and
+/// likewise the `OTHER_KEYS`.
 pub const CONFIGURED_FILE: &str = "last-defaults.json";
 
+const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
+/// The broker keys that are no topic's default, and whose higher values keep more.
+const OTHER_KEYS: [&str; 2] = [DISK_MIN_MS, OFFSETS_RETENTION];
+
 /// Adds the remembered and the `bitnami` defaults that `broker` omits. Returns notes for the start.
+///
+/// # Errors
+/// `broker` omits a key by which the last start has kept records.
 pub fn restore(
-    directory: &Path,
+    dir: &DataDir,
     broker: &mut BrokerConfig,
     bitnami: &Overrides,
 ) -> Result<Vec<String>, Failure> {
+    let directory = &dir.path;
     let path = directory.join(REMEMBERED_FILE);
     let unreadable = |why: String| {
         Failure::data_dir(format!(
@@ -35,7 +50,6 @@ pub fn restore(
             path.display()
         ))
     };
-    let given = |broker: &BrokerConfig| InForce::fixed(broker).topic_defaults();
     let mut notes = Vec::new();
     let remembered = omitted(&given(broker), read(&path).map_err(unreadable)?);
     for (key, value) in with_keys(&remembered) {
@@ -60,19 +74,122 @@ pub fn restore(
         ));
     }
     let last = read(&directory.join(CONFIGURED_FILE)).unwrap_or_default();
-    for (key, _) in with_keys(&omitted(&given(broker), last.clone())) {
-        notes.push(format!(
-            "{} was '{}' and has been removed, so its default '{}' applies, which DELETES MORE",
-            key.broker_name, last[key.name], key.default
-        ));
-    }
+    notes.extend(check_lost(dir, broker, &last)?);
     notes.extend(store(directory, REMEMBERED_FILE, &remembered));
-    notes.extend(store(
-        directory,
-        CONFIGURED_FILE,
-        &keeping_more(given(broker)),
-    ));
+    notes.extend(store(directory, CONFIGURED_FILE, &configured(broker)));
     Ok(notes)
+}
+
+fn given(broker: &BrokerConfig) -> Overrides {
+    InForce::fixed(broker).topic_defaults()
+}
+
+/// Returns the content of `CONFIGURED_FILE`.
+fn configured(broker: &BrokerConfig) -> Overrides {
+    let built_in = BrokerConfig::default();
+    let others = OTHER_KEYS.into_iter().filter_map(|name| {
+        let value = broker.given(name)?;
+        (broker.number(name) > built_in.number(name)).then(|| (name.to_owned(), value.to_owned()))
+    });
+    keeping_more(given(broker))
+        .into_iter()
+        .chain(others)
+        .collect()
+}
+
+/// A key of the last start that has kept more than its default, and is absent now.
+struct LostKey<'a> {
+    name: &'static str,
+    /// The topic key of which it is the default.
+    topic_key: Option<&'static str>,
+    former: &'a str,
+    default: &'static str,
+}
+
+impl LostKey<'_> {
+    /// Describes what the default would delete, if anything.
+    fn loss(&self, broker: &BrokerConfig, node: NodeId, metadata: &Metadata) -> Option<String> {
+        let in_force = InForce::of(broker, node, Some(metadata));
+        if !metadata.is_broker(node) || in_force.set(self.name).next().is_some() {
+            return None;
+        }
+        let topics = match self.topic_key {
+            Some(key) => {
+                let former = Overrides::from([(key.to_owned(), self.former.to_owned())]);
+                metadata.topics_kept_by(node, &given(broker), &former)
+            }
+            None if self.name == OFFSETS_RETENTION => {
+                let offsets = metadata.topic("__consumer_offsets");
+                return offsets.map(|_| "the offsets of empty groups".to_owned());
+            }
+            None if in_force.number(DISK_PERCENT) > Some(0) => {
+                let topics = metadata.topics().filter(|it| !it.is_internal());
+                topics.map(|it| &*it.name).collect()
+            }
+            None => Vec::new(),
+        };
+        Some(match topics.split_first()? {
+            (first, []) => format!("records of the topic {first}"),
+            (first, others) => format!("records of {first} and {} other topics", others.len()),
+        })
+    }
+}
+
+/// Refuses the start if the defaults of lost keys would delete. Returns a note for each lost key.
+fn check_lost(
+    dir: &DataDir,
+    broker: &BrokerConfig,
+    last: &Overrides,
+) -> Result<Vec<String>, Failure> {
+    let of_topics = omitted(&given(broker), last.clone());
+    let of_topics = with_keys(&of_topics).map(|(key, _)| LostKey {
+        name: key.broker_name,
+        topic_key: Some(key.name),
+        former: &last[key.name],
+        default: key.default,
+    });
+    let others = OTHER_KEYS.into_iter().filter_map(|name| {
+        Some(LostKey {
+            name,
+            topic_key: None,
+            former: last.get(name).filter(|_| !broker.has(name))?,
+            default: BrokerKey::find(name)?.default?,
+        })
+    });
+    let lost = Vec::from_iter(of_topics.chain(others));
+    if lost.is_empty() {
+        return Ok(Vec::new());
+    }
+    let log = open_metadata(dir);
+    let loss = |key: &LostKey<'_>| match &log {
+        Ok(log) => key.loss(broker, dir.manifest.node, log.metadata()),
+        // Metadata that cannot be read is no proof that there are no topics.
+        Err(_) => Some("records".to_owned()),
+    };
+    let refusals = Vec::from_iter(lost.iter().filter_map(|key| {
+        let (
+            LostKey {
+                name,
+                former,
+                default,
+                ..
+            },
+            loss,
+        ) = (key, loss(key)?);
+        Some(format!(
+            "{name} was '{former}' at the last start and is not set now, so its default would \
+             delete {loss}. Start with the former configuration, or set {name}={former} in the \
+             file, a variable or --override. To accept the default, start once with \
+             {name}={default}"
+        ))
+    }));
+    if !refusals.is_empty() {
+        return Err(Failure::config(refusals.join(".\n")));
+    }
+    let note = |LostKey { name, former, .. }: &LostKey<'_>| {
+        format!("{name} was '{former}' and has been removed; nothing depends on it")
+    };
+    Ok(lost.iter().map(note).collect())
 }
 
 fn with_keys(defaults: &Overrides) -> impl Iterator<Item = (&'static ConfigKey, &String)> {
@@ -98,12 +215,22 @@ fn store(directory: &Path, file: &str, defaults: &Overrides) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_base::limits::SMALL_SEGMENT_BYTES;
+
     use super::*;
+    use crate::data_dir::Wanted;
 
     #[test]
     fn only_a_default_that_an_earlier_release_has_remembered_outlasts_its_key() {
         let path = std::env::temp_dir().join(format!("thalweg-omitted-{}", std::process::id()));
-        fs::create_dir_all(&path).expect("a directory");
+        let wanted = Wanted {
+            node: None,
+            cluster_id: None,
+            shards: Some(1),
+            cores: 1,
+            segment_bytes: SMALL_SEGMENT_BYTES,
+        };
+        let dir = DataDir::open(std::slice::from_ref(&path), wanted).expect("a data directory");
         fs::write(path.join(REMEMBERED_FILE), r#"{"retention.ms":"-1"}"#).expect("a file");
 
         for (given, bitnami, expected, note_count) in [
@@ -129,7 +256,7 @@ mod tests {
             }
             let bitnami = bitnami.split_once('=').map(|it| (it.0.into(), it.1.into()));
 
-            let notes = restore(&path, &mut broker, &Overrides::from_iter(bitnami));
+            let notes = restore(&dir, &mut broker, &Overrides::from_iter(bitnami));
 
             let defaults = InForce::fixed(&broker).topic_defaults();
             let shown = Vec::from_iter(defaults.iter().map(|it| format!("{}={}", it.0, it.1)));

@@ -1,11 +1,10 @@
-//! What `--config` adds to the checks: the file's listeners, and its guards that are not enforced.
+//! What `--config` adds to the checks: the file's listeners.
 
 use thalweg_admin::{BrokerConfig, ListenAt};
 use thalweg_base::failure::Failure;
 use thalweg_client::address_of;
 
-use super::finding::Finding;
-use crate::config_file::{self, KeyPositions, environment, guards};
+use crate::config_file::{self, KeyPositions, environment};
 use crate::peers::separate;
 use crate::settings::listeners;
 
@@ -13,7 +12,6 @@ use crate::settings::listeners;
 #[derive(Default)]
 pub struct ConfigFile {
     pub broker: BrokerConfig,
-    notes: Vec<String>,
     positions: KeyPositions,
 }
 
@@ -24,7 +22,7 @@ impl ConfigFile {
     pub fn read(path: Option<&std::path::Path>) -> Result<Self, Failure> {
         let mut file = Self::default();
         if let Some(path) = path {
-            (file.notes, file.positions) = config_file::read(path, false, &mut file.broker)?;
+            (_, file.positions) = config_file::read(path, false, &mut file.broker)?;
         }
         Ok(file)
     }
@@ -62,11 +60,5 @@ impl ConfigFile {
         };
         let all = listeners::resolve(&self.broker, &self.positions)?;
         Ok(all.into_iter().map(addresses).collect())
-    }
-
-    /// Repeats the start's warnings about guards.
-    pub fn check_guards(&self) -> impl Iterator<Item = Finding> {
-        let warnings = self.notes.iter().filter(|note| guards::is_warning(note));
-        warnings.map(|note| Finding::ok("security", "guard", note).advice([""; 0]))
     }
 }

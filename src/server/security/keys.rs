@@ -2,11 +2,12 @@
 //! listener, none.
 
 use thalweg_access::sasl::Mechanism;
-use thalweg_admin::listener_key::is_for_controllers;
 use thalweg_admin::listeners::static_protocols;
 use thalweg_admin::security_keys::scoped_name;
 use thalweg_admin::security_table::SecurityDefinition;
 use thalweg_admin::{BrokerConfig, InForce, SecurityProtocol};
+
+use crate::settings::listeners::is_scope;
 
 pub const JAAS_CONFIG: &str = "sasl.jaas.config";
 
@@ -104,21 +105,16 @@ pub fn value<'a>(broker: &'a BrokerConfig, name: &str) -> Option<&'a str> {
 /// Returns a note for each key that no listener reads, most often because of a misspelled prefix.
 pub fn without_effect(broker: &BrokerConfig) -> Vec<String> {
     let listeners = static_protocols(broker);
-    let exists = |name: &str| {
-        let mut names = listeners.iter().map(|(name, _)| name);
-        names.any(|it| it.eq_ignore_ascii_case(name)) || is_for_controllers(name, broker)
-    };
     let is_of_mechanism = |scope: &str| {
-        scope.rsplit_once('.').is_some_and(|(listener, mechanism)| {
-            exists(listener) && Mechanism::of_name(&mechanism.to_ascii_uppercase()).is_some()
-        })
+        let mechanism = scope.rsplit_once('.').map(|it| it.1.to_ascii_uppercase());
+        mechanism.is_some_and(|it| Mechanism::of_name(&it).is_some())
     };
     let is_plaintext = |(_, it): &(_, SecurityProtocol)| *it == SecurityProtocol::Plaintext;
     let is_all_plaintext = listeners.iter().all(is_plaintext);
     let notes = broker.security.keys().filter_map(|key| {
         let why = match key.scope.as_deref() {
+            Some(scope) if !is_scope(broker, scope) => "there is no such listener or mechanism",
             Some(scope) if is_of_mechanism(scope) => return None,
-            Some(scope) if !exists(scope) => "there is no such listener or mechanism",
             _ if key.key == JAAS_CONFIG => {
                 "as in Kafka, it needs the prefix listener.name.LISTENER.MECHANISM."
             }

@@ -13,7 +13,6 @@ use thalweg_tls::wall_time;
 use super::keys::{Keys, value};
 use super::users::USERS_FILE;
 use super::{Security, oauth};
-use crate::config_file::guards;
 use crate::config_file::image_security::JAAS_FILE;
 
 /// The keys that name a file with a private key or passwords.
@@ -25,18 +24,14 @@ const SECRET_FILES: [&str; 4] = [
 ];
 
 impl Security {
-    /// Logs the warnings about the bound `listeners` and the files, and those `notes` about the
-    /// configuration that name a guard which is not enforced.
-    pub fn warn(&self, broker: &BrokerConfig, listeners: &[Listener], notes: &[String]) {
+    /// Logs the warnings about the bound `listeners` and the files.
+    pub fn warn(&self, broker: &BrokerConfig, listeners: &[Listener]) {
         let of_listeners = listeners.iter().flat_map(|it| self.warnings(broker, it));
         for warning in of_listeners.chain(readable_files(broker)) {
             thalweg_base::warn!("{warning}");
         }
         for certificates in &self.certificates {
             certificates.warn_of_problems(wall_time());
-        }
-        for note in notes.iter().filter(|note| guards::is_warning(note)) {
-            thalweg_base::warn!("{note}");
         }
     }
 

@@ -7,6 +7,7 @@
 pub mod flags;
 pub mod listeners;
 pub mod tiering;
+mod volumes;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use thalweg_store::Bucket;
 
 use crate::config_file::environment::{self, Environment};
 use crate::config_file::image_security::{self, JVM_OPTIONS};
-use crate::config_file::{self, KeyPositions};
+use crate::config_file::{self, KeyPositions, bitnami};
 use crate::data_dir;
 use crate::machine::driver::DriverChoice;
 use crate::peers::topology::{self, Topology};
@@ -181,7 +182,7 @@ impl Sources<'_> {
         let mut overrides = self.options.overrides.iter();
         let topology = Topology {
             broker,
-            bitnami: &environment::bitnami(self.variables),
+            bitnami: &bitnami::keys(self.variables),
             has_zookeeper: self.positions.has(topology::ZOOKEEPER)
                 || overrides.any(|(key, _)| key == topology::ZOOKEEPER),
         };
@@ -274,6 +275,15 @@ fn read(
     }
     let default = variables.iter().find(|(name, _)| name == DEFAULT_DATA_DIR);
     if let Some((_, default)) = default.filter(|(_, value)| !value.is_empty()) {
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let unread = bitnami::keys(variables);
+        let mounted = volumes::mounted(&mounts, unread.get("log.dirs").map(String::as_str));
+        let (default, note) = volumes::choose(default, &mounted);
+        let is_chosen = |(name, value): &(String, String)| {
+            ["KAFKA_LOG_DIR", "KAFKA_LOG_DIRS"].contains(&name.as_str()) && !value.is_empty()
+        };
+        let is_named = options.data_dir.is_some() || variables.iter().any(is_chosen);
+        (all.notes).extend(note.filter(|_| !is_named));
         (all.notes).extend(apply_default_directory(default, broker)?);
     }
     let found = environment::read(variables.iter().cloned(), broker)?;

@@ -1,5 +1,8 @@
 //! The settings of tiered storage: whether it is on, and the bucket that they name.
 
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use thalweg_admin::BrokerConfig;
@@ -9,6 +12,9 @@ use thalweg_store::{Bucket, BucketConfig};
 
 use super::Settings;
 use crate::config_file::{self, KeyPositions};
+
+/// The mode bit of directories that all users share, such as `/tmp`.
+const STICKY: u32 = 0o1000;
 
 /// Returns the bucket that `remote.log.storage.url` names, if that is set. The provider's usual
 /// environment variables apply. There is no network access.
@@ -94,12 +100,35 @@ impl Settings {
     /// Creates the directory of a `file://` URL. A failure is a note, like any outage of the store.
     pub(crate) fn create_store_directory(&mut self) {
         if let Some(directory) = self.bucket.as_ref().and_then(Bucket::directory)
-            && let Err(error) = std::fs::create_dir_all(directory)
+            && let Err(error) = create_private(directory)
         {
             let path = directory.display();
-            (self.notes).push(format!("tiered storage cannot create {path}: {error}"));
+            (self.notes).push(format!("tiered storage cannot prepare {path}: {error}"));
         }
     }
+}
+
+/// Creates a directory that only this user can enter, because its objects get the default mode. An
+/// existing one that all users can enter is closed too, unless it has other files than a bucket's.
+fn create_private(directory: &Path) -> io::Result<()> {
+    (DirBuilder::new().recursive(true).mode(0o700)).create(directory)?;
+    let mode = fs::metadata(directory)?.permissions().mode();
+    if mode & 0o007 == 0 {
+        return Ok(());
+    }
+    let is_of_bucket = |name: &str| {
+        let is_topic = name.len() == 32 && name.bytes().all(|it| it.is_ascii_hexdigit());
+        is_topic || ["identity", "lost+found"].contains(&name)
+    };
+    let is_shared = mode & STICKY != 0
+        || (fs::read_dir(directory)?.flatten())
+            .any(|it| !it.file_name().to_str().is_some_and(is_of_bucket));
+    if is_shared {
+        return Err(io::Error::other(
+            "it has other uses, and all users can read its records; run 'chmod o-rwx' on it",
+        ));
+    }
+    fs::set_permissions(directory, Permissions::from_mode(0o700))
 }
 
 /// Returns the absolute form of a path that need not exist, without symbolic links and `..`.
@@ -145,6 +174,30 @@ mod tests {
             is_on(&[&PEERS[..], &["--dev"]].concat(), &[DIRECTORY]),
             Ok(true)
         );
+    }
+
+    #[test]
+    fn a_buckets_directory_is_closed_to_other_users_unless_it_has_other_uses() {
+        let path = std::env::temp_dir().join(format!("thalweg-bucket-{}", std::process::id()));
+        let prepare = || {
+            let is_ok = create_private(&path).is_ok();
+            let mode = fs::metadata(&path).expect("it exists").permissions().mode();
+            (is_ok, mode & 0o777)
+        };
+        assert_eq!(prepare(), (true, 0o700));
+
+        for (entry, before, expected) in [
+            ("identity", 0o755, (true, 0o700)),
+            ("b94c0e68bb8744b3b2273b48b6c72d26", 0o777, (true, 0o700)),
+            ("lost+found", 0o750, (true, 0o750)),
+            ("photos", 0o755, (false, 0o755)),
+        ] {
+            fs::create_dir(path.join(entry)).expect("ours");
+            fs::set_permissions(&path, Permissions::from_mode(before)).expect("ours");
+
+            assert_eq!(prepare(), expected, "{entry}");
+        }
+        fs::remove_dir_all(&path).expect("ours");
     }
 
     #[test]

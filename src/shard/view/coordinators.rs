@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::view::BrokerView;
 use thalweg_base::ShardId;
-use thalweg_cluster::{Command, Uuid};
+use thalweg_cluster::{Command, MIN_ISR_KEY, Placement, Uuid};
 use thalweg_groups::{GroupError, OFFSETS_TOPIC};
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
@@ -52,17 +52,28 @@ impl BrokerView<'_> {
             SHARES_TOPIC => ("producer", self.config.shares.partitions),
             _ => ("producer", self.config.groups.offsets_partitions),
         };
-        let configs = [
+        let mut configs = super::overrides(&[
             ("cleanup.policy", "compact"),
             ("compression.type", compression),
             ("segment.bytes", "104857600"),
-        ];
+        ]);
+        let min_isr = match topic {
+            TRANSACTIONS_TOPIC => self.config.broker.number("transaction.state.log.min.isr"),
+            SHARES_TOPIC => (self.config.broker).number("share.coordinator.state.topic.min.isr"),
+            _ => None,
+        };
+        // Files for a single Kafka broker must set 1, which would weaken a cluster's default.
+        let min_isr = min_isr.filter(|it| *it > 1);
+        configs.extend(min_isr.map(|it| (MIN_ISR_KEY.to_owned(), it.to_string())));
+        let placement = (self.placement_context()).map_or(Placement::Spread, |it| {
+            it.default_placement_with(&configs, true)
+        });
         Command::CreateTopic {
             name: topic.to_owned(),
             id,
             partitions,
-            placement: self.default_placement(true),
-            configs: super::overrides(&configs),
+            placement,
+            configs,
         }
     }
 }

@@ -211,6 +211,59 @@ fn bitnamis_variables_start_a_node_only_if_they_describe_a_single_one() {
 }
 
 #[test]
+fn bitnamis_variables_for_security_are_refused_rather_than_dropped() {
+    let mapped = "CFG_LISTENERS=CLIENT://:9092 CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_SSL";
+    let tls = "LISTENERS=SSL://:9092";
+    for (variables, expected) in [
+        ("CFG_LISTENERS=SASL_PLAINTEXT://:9092", "would be open"),
+        ("CFG_ADVERTISED_LISTENERS=SSL://a:9092", "would be open"),
+        (mapped, "CLIENT would be open instead of SASL_SSL"),
+        ("CFG_AUTHORIZER_CLASS_NAME=a.B", "name them KAFKA_*"),
+        ("CLIENT_USERS=a CLIENT_PASSWORDS=b", "need no login"),
+        (&format!("{tls} CFG_SSL_CLIENT_AUTH=required"), "protects"),
+        (&format!("{tls} TLS_CLIENT_AUTH=required"), "KAFKA_SSL_"),
+        ("CFG_LOG_CLEANER_ENABLE=false", "compaction"),
+        ("CFG_LOG_RETENTION_HOUR=-1", "'KAFKA_LOG_RETENTION_HOURS'"),
+    ] {
+        check_refused(variables, expected);
+    }
+}
+
+#[test]
+fn bitnamis_plaintext_example_starts_and_its_variables_for_durability_are_obeyed() {
+    let example = "CFG_NODE_ID=0 CFG_PROCESS_ROLES=controller,broker \
+        CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 \
+        CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER \
+        CFG_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL \
+        CFG_SASL_ENABLED_MECHANISMS=PLAIN CFG_LOG_RETENTION_HOURS=1 CFG_LOG_CLEANER_ENABLE=true \
+        CFG_DELETE_TOPIC_ENABLE=false CFG_OFFSETS_RETENTION_MINUTES=20160 \
+        CFG_MIN_INSYNC_REPLICAS=2 MIN_INSYNC_REPLICAS=1";
+
+    let broker = start(example).expect("a single node").broker;
+
+    for (key, expected) in [
+        ("delete.topic.enable", 0),
+        ("offsets.retention.minutes", 20_160),
+        ("log.retention.hours", 168),
+        ("min.insync.replicas", 1),
+    ] {
+        assert_eq!(broker.number(key), Some(expected), "{key}");
+    }
+}
+
+#[test]
+fn a_misspelled_variable_or_listener_is_refused_if_it_would_have_protected() {
+    let restriction = "LISTENER_NAME_OTHER_SSL_CLIENT_AUTH=required";
+
+    check_refused("LOG_RETENTION_HOUR=-1", "'KAFKA_LOG_RETENTION_HOURS'");
+    check_refused("CREATE_TOPIC_POLICY_CLASS_NAME=a.B", "Java classes");
+    let misnamed = format!("LISTENERS=SSL://:9092 {restriction}");
+    check_refused(&misnamed, "such as listener.name.ssl.");
+    assert!(start(&misnamed.replace("OTHER", "SSL")).is_ok());
+    assert!(start(restriction).is_ok(), "no listener has TLS");
+}
+
+#[test]
 fn nodes_need_no_secret_only_if_all_listeners_are_declared_plaintext() {
     let map = |pairs: &str| format!("{COMBINED} LISTENER_SECURITY_PROTOCOL_MAP={pairs}");
 
