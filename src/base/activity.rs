@@ -93,6 +93,26 @@ pub struct TopicActivity {
     pub counts: TopicCounts,
     /// The bytes in all replicas on this shard, whether they lead or follow.
     pub stored_bytes: u64,
+    /// `None` unless this shard has a tiered replica of the topic.
+    pub remote: Option<RemoteSize>,
+}
+
+/// What some partitions of a topic have in the object store, according to their leaders.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct RemoteSize {
+    pub bytes: u64,
+    /// The number of partitions that `bytes` covers.
+    pub partitions: u32,
+}
+
+impl RemoteSize {
+    /// Adds the sizes of different partitions. `None` stands for a topic that is not tiered.
+    pub fn sum(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        one.into_iter().chain(other).reduce(|one, other| Self {
+            bytes: one.bytes.saturating_add(other.bytes),
+            partitions: one.partitions.saturating_add(other.partitions),
+        })
+    }
 }
 
 /// The traffic of clients, without replication. The counts only increase while the topic exists.
@@ -146,6 +166,27 @@ pub struct GroupActivity {
     pub notes: Vec<String>,
     /// One entry for each topic whose lag is known, sorted by topic.
     pub lags: Vec<TopicLag>,
+    /// The other topics, in which a partition's leader does not answer, sorted too. That partition
+    /// counts with the records that it was last known to have, so the lag may be larger.
+    pub partial_lags: Vec<TopicLag>,
+}
+
+impl GroupActivity {
+    /// Iterates over the lags in all topics, each with whether it is partial.
+    pub fn all_lags(&self) -> impl Iterator<Item = (&TopicLag, bool)> {
+        let partial = self.partial_lags.iter().map(|lag| (lag, true));
+        self.lags.iter().map(|lag| (lag, false)).chain(partial)
+    }
+
+    /// Returns the lag in a topic, whether it is partial or not.
+    pub fn lag_in(&self, topic: &str) -> Option<&TopicLag> {
+        [&self.lags, &self.partial_lags]
+            .into_iter()
+            .find_map(|lags| {
+                let index = lags.binary_search_by(|it| (*it.topic).cmp(topic));
+                lags.get(index.ok()?)
+            })
+    }
 }
 
 /// A group's lag in one topic.

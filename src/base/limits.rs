@@ -380,6 +380,14 @@ pub const LAG_TRAILING_ROWS_MAX: usize = 32;
 /// Maximum loads of the journal's index that a shard has in flight for lag queries.
 pub const PEEKS_IN_FLIGHT_MAX: usize = 256;
 
+/// The bytes of a payload that a lag query reads, which hold a batch's header, and how many such
+/// prefixes a shard keeps for the query's repetition.
+pub const PEEKED_PREFIX_BYTES: u32 = 64;
+pub const PEEKED_PREFIXES_MAX: usize = 8 * PEEKS_IN_FLIGHT_MAX;
+
+/// The pause before a lag query is repeated whose leader had to read from its disk.
+pub const LAG_RETRY_WAIT: Span = Span::millis(100);
+
 /// Maximum requests in flight to other shards, not counting delayed fetches. Above it, the shard
 /// stops reading from its connections.
 pub const MESH_CALLS_MAX: usize = 4_096;

@@ -94,8 +94,8 @@ impl Groups {
         let (mut rebalances, mut added) = (0, report.rebalances);
         if let Some((last, counted)) = last {
             (rebalances, added) = (counted, added.checked_sub(last.rebalances).unwrap_or(added));
-            for lag in &last.lags {
-                if (report.lags.binary_search_by(|it| it.topic.cmp(&lag.topic))).is_err() {
+            for (lag, _) in last.all_lags() {
+                if report.lag_in(&lag.topic).is_none() {
                     self.lag_labels.remove(&(name.clone(), lag.topic.clone()));
                 }
             }
@@ -117,7 +117,7 @@ impl Groups {
         if let Some((_, rebalances)) = evicted.and_then(|name| self.groups.get_mut(&name)) {
             *rebalances = 0;
         }
-        for lag in &report.lags {
+        for (lag, _) in report.all_lags() {
             let pair = (report.name.clone(), lag.topic.clone());
             self.lag_labels.admit(&pair, active_at);
         }
@@ -126,7 +126,7 @@ impl Groups {
     fn hide(&mut self, name: &Arc<str>) {
         self.labels.remove(name);
         let removed = self.groups.remove(name);
-        for lag in removed.iter().flat_map(|(group, _)| &group.lags) {
+        for (lag, _) in removed.iter().flat_map(|(group, _)| group.all_lags()) {
             self.lag_labels.remove(&(name.clone(), lag.topic.clone()));
         }
     }
@@ -162,24 +162,28 @@ impl Groups {
     }
 
     /// Renders the lags. The overflow has the largest lag in seconds, so that alerts still fire.
+    /// For the same reason a partial lag has its seconds, although it has no sum of records.
     fn render_lags(&self, now: WallMs, out: &mut String) {
         let mut rows = Vec::new();
         let mut overflow = None;
         for (name, (group, _)) in &self.groups {
-            for lag in &group.lags {
+            for (lag, is_partial) in group.all_lags() {
                 let seconds = lag_seconds(lag.records, lag.oldest, lag.measured_at.unwrap_or(now));
+                let seconds = seconds.filter(|it| !is_partial || *it > 0.0);
+                let records = (!is_partial).then_some(lag.records);
                 if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
                     let labels = [Some(&**name), Some(&*lag.topic)];
-                    rows.push((labels, (lag.records, seconds)));
+                    rows.push((labels, (records, seconds)));
                 } else {
-                    let (records, largest) = overflow.unwrap_or((0, None));
+                    let (sum, largest) = overflow.unwrap_or((None, None));
+                    let sum = records.into_iter().chain(sum).reduce(u64::saturating_add);
                     let largest = seconds.into_iter().chain(largest).reduce(f64::max);
-                    overflow = Some((lag.records.saturating_add(records), largest));
+                    overflow = Some((sum, largest));
                 }
             }
         }
         rows.extend(overflow.map(|lag| ([None, None], lag)));
-        add_samples(out, &LAG_RECORDS, &rows, |(records, _)| Some(*records));
+        add_samples(out, &LAG_RECORDS, &rows, |(records, _)| *records);
         add_samples(out, &LAG_SECONDS, &rows, |(_, seconds)| *seconds);
     }
 }

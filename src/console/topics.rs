@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_base::activity::{TopicActivity, TopicCounts};
+use thalweg_base::activity::{RemoteSize, TopicActivity, TopicCounts};
 use thalweg_base::limits::TOPIC_SERIES_MAX;
 use thalweg_base::{LabelledMetric, Metric, ShardId, WallMs};
 
@@ -74,8 +74,8 @@ pub(super) struct Topics {
 
 #[derive(Debug, Default)]
 struct Topic {
-    /// The last counts and stored bytes from each shard.
-    shards: BTreeMap<ShardId, (TopicCounts, u64)>,
+    /// The last counts, stored bytes and remote size from each shard.
+    shards: BTreeMap<ShardId, (TopicCounts, u64, Option<RemoteSize>)>,
     /// The traffic since the topic got its series. It is summed from differences, so that it does
     /// not fall while the shards remove a deleted topic one after the other.
     counts: TopicCounts,
@@ -83,7 +83,7 @@ struct Topic {
 
 impl Topic {
     fn stored_bytes(&self) -> u64 {
-        self.shards.values().map(|(_, bytes)| bytes).sum()
+        self.shards.values().map(|(_, bytes, _)| bytes).sum()
     }
 }
 
@@ -104,7 +104,7 @@ impl Topics {
         let topic = self.topics.entry(name.clone()).or_default();
         let last = topic
             .shards
-            .insert(shard, (report.counts, report.stored_bytes));
+            .insert(shard, (report.counts, report.stored_bytes, report.remote));
         let added = report.counts.since(last.unwrap_or_default().0);
         let is_active = added != TopicCounts::default();
         let evicted = self.labels.admit(name, is_active.then_some(now));
@@ -122,6 +122,11 @@ impl Topics {
     /// Returns `None` if no shard reports the topic.
     pub fn stored_bytes(&self, name: &str) -> Option<u64> {
         self.topics.get(name).map(Topic::stored_bytes)
+    }
+
+    pub fn remote_size(&self, name: &str) -> Option<RemoteSize> {
+        let shards = self.topics.get(name)?.shards.values();
+        shards.map(|it| it.2).fold(None, RemoteSize::sum)
     }
 
     pub fn all_stored_bytes(&self) -> u64 {

@@ -1,10 +1,12 @@
 //! Reads of the index that never wait, for callers that can try again later.
 
+use bytes::Bytes;
+
 use thalweg_base::limits::PEEKS_IN_FLIGHT_MAX;
 
 use super::entry::{EntryHead, Index, StreamId};
 use super::journal::Journal;
-use super::read::plan::{Planner, Query};
+use super::read::plan::{LocatedRow, Planner, Query};
 
 impl Journal {
     /// Returns whether a read is queued or in flight. If not, the reads that were served from
@@ -23,20 +25,31 @@ impl Journal {
         &self,
         stream: StreamId,
         from: Index,
-        visit: impl FnMut(EntryHead) -> bool,
+        mut visit: impl FnMut(EntryHead) -> bool,
     ) -> bool {
-        let planner = Planner {
+        let visit = |entry: LocatedRow| visit(entry.row.head());
+        self.peek_planner().visit_rows(stream, from, visit).is_ok()
+    }
+
+    /// Returns the first `PEEKED_PREFIX_BYTES` of the payload of the first entry that ends above
+    /// `from`, if they are in memory; see `load_index`. They are not verified.
+    pub fn peek_prefix(&mut self, stream: StreamId, from: Index) -> Option<Bytes> {
+        let entry = self.peek_planner().row_at(stream, from).ok()??;
+        self.reads.prefixes.get(&self.writer.read_view(), &entry)
+    }
+
+    fn peek_planner(&self) -> Planner<'_> {
+        Planner {
             catalog: &self.writer.catalog,
             pages: &self.reads.pages,
             unfolded: &self.reads.unfolded,
             horizon: Default::default(),
             loads_many_rows: false,
-        };
-        planner.visit_heads(stream, from, visit).is_ok()
+        }
     }
 
-    /// Starts to load the part of the index that `peek` needs at `from`, unless too many such loads
-    /// are in flight. No result is reported.
+    /// Starts to load what `peek` and `peek_prefix` need at `from`, unless too many such loads are
+    /// in flight. No result is reported.
     pub fn load_index(&mut self, stream: StreamId, from: Index) {
         if self.reads.peeks_in_flight < PEEKS_IN_FLIGHT_MAX {
             let query = Query::Peek(stream, from);

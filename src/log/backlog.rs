@@ -1,4 +1,5 @@
-//! The records of a partition that a consumer has not read, found in the journal's index alone.
+//! The records of a partition that a consumer has not read, found in the journal's index and in
+//! the header of the first batch.
 
 use super::admit::{Role, decode_note};
 use super::mirror::{CopiedNote, CopiedRole};
@@ -6,9 +7,11 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
 use super::transactions::Transactions;
 use thalweg_base::WallMs;
-use thalweg_base::limits::{LAG_LEADING_ROWS_MAX, LAG_TRAILING_ROWS_MAX};
+use thalweg_base::limits::{LAG_LEADING_ROWS_MAX, LAG_TRAILING_ROWS_MAX, PEEKED_PREFIX_BYTES};
 use thalweg_journal::{EntryHead, Index, Journal, Slice, StreamId};
-use thalweg_wire::batch::BATCH_HEADER_BYTES;
+use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
+
+const _: () = assert!(BATCH_HEADER_BYTES <= PEEKED_PREFIX_BYTES as usize);
 
 /// A request for the records of a partition from a committed offset on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +37,8 @@ pub struct Backlog {
     /// markers, aborted batches and compacted offsets follow. `None` if that part of the index is
     /// not in memory.
     pub records_end: Option<Offset>,
-    /// The largest timestamp of the first batch that has records, or `None` if there is no such
-    /// batch, it is damaged, or its part of the index is not in memory.
+    /// The timestamp at which the first batch that has records begins, or `None` if there is no
+    /// such batch, it is damaged, or its row or header is not in memory.
     pub oldest: Option<WallMs>,
     /// The producer whose open transaction hides that batch from `read_committed` consumers.
     pub held_by: Option<i64>,
@@ -180,7 +183,7 @@ impl Lookup<'_> {
     /// Skips the entries without records from `start` on. Returns the offset that it has reached,
     /// and the timestamp of the batch there.
     fn first_batch(&mut self, start: Offset, end: Offset) -> (Offset, Option<WallMs>) {
-        let (mut next, mut time) = (Index::from(start), None);
+        let (mut next, mut found) = (Index::from(start), None);
         let mut rows = 0;
         let is_in_memory = self.journal.peek(self.stream, next, |head| {
             if head.first > next || head.is_gap_marker() {
@@ -188,13 +191,17 @@ impl Lookup<'_> {
             }
             // At the limit, the time of a skipped batch is a lower bound.
             if rows == LAG_LEADING_ROWS_MAX || !self.has_no_records(&head) {
-                time = Some(WallMs(head.time_max));
+                found = Some(head);
                 return false;
             }
             (next, rows) = (head.end(), rows + 1);
             next < end.into()
         });
-        if !is_in_memory {
+        let time = found.and_then(|head| {
+            let prefix = self.journal.peek_prefix(self.stream, next)?;
+            Some(first_time(&head, &prefix))
+        });
+        if !is_in_memory || (found.is_some() && time.is_none()) {
             self.load(next);
         }
         (next.into(), time)
@@ -209,6 +216,18 @@ impl Lookup<'_> {
     fn has_no_records(&self, head: &EntryHead) -> bool {
         has_no_records(head, self.transactions, self.high_watermark)
     }
+}
+
+/// Returns the timestamp at which a batch begins. The index has only its largest one, which can be
+/// hours later. That remains if the header has a delete horizon instead, or is damaged.
+fn first_time(head: &EntryHead, prefix: &[u8]) -> WallMs {
+    let header = BatchHeader::parse(prefix).ok().filter(|it| {
+        it.base_offset == head.first.0
+            && it.timestamp_type() == TimestampType::CreateTime
+            && it.removal_ms().is_none()
+            && it.base_timestamp >= 0
+    });
+    WallMs(header.map_or(head.time_max, |it| it.base_timestamp.min(head.time_max)))
 }
 
 /// Returns true for a transaction marker, for an aborted batch, which a `read_committed`

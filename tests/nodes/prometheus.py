@@ -4,6 +4,7 @@ results, and alerts fire in staged faults.
 usage: prometheus.py THALWEG FOLDER
 
 The rules are those of `thalweg metrics rules` without their delays, which alert_rules.py tests.
+Only the lag alert of a slow consumer keeps a short one, which a hole in its series would restart.
 A group is stalled only after a minute, so that fault is staged only if THALWEG_LONG is set. Only
 root can stage a full disk.
 """
@@ -30,7 +31,7 @@ from urllib.request import ProxyHandler, build_opener
 from alert_rules import MANUAL
 from confluent_kafka import Consumer, Producer, TopicPartition
 from dashboard import HEALTH, first_queries, load
-from harness import TIMEOUT_S, Cluster, free_ports, running, wait_for
+from harness import TIMEOUT_S, Cluster, SingleNode, free_ports, running, wait_for
 from secured_keys import Keys
 
 HOST = "127.0.0.1"
@@ -41,6 +42,8 @@ SPACING_S = 20
 #: Where the consumer stops in each partition. The oldest record that it leaves is 10 minutes old.
 COMMITS = [45, 20, 50, 33, 50, 21]
 LAG_ERROR_MAX_S = 6
+#: Stands for the five minutes of the lag alert. The brokers measure lag three times in it.
+LAG_DELAY_S = 12
 DISK_MARK = "log.retention.disk.percent"
 #: How long a starved node is stopped at a time: longer than a turn of its event loop may take.
 STOP_S = 0.03
@@ -156,23 +159,25 @@ class Prometheus:
 
 
 @contextlib.contextmanager
-def start_prometheus(nodes: Nodes) -> Iterator[Prometheus]:
-    folder = Path(nodes.folder)
+def start_prometheus(folder: Path, address: str, targets: list[str],
+                     rules: str) -> Iterator[Prometheus]:
+    (folder / "scaled.yml").write_text(rules)
+    (folder / "prometheus.yml").write_text(json.dumps({
+        "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
+        "rule_files": ["scaled.yml"],
+        "scrape_configs": [{"job_name": "thalweg", "static_configs": [{"targets": targets}]}]}))
+    command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
+               f"--web.listen-address={address}"]
+    with running(command, folder / "prometheus.log", cwd=folder):
+        yield Prometheus(address)
+
+
+def undelayed_rules(nodes: Nodes) -> str:
     rules = re.sub(r"(?m)^ +for: .*\n", "", nodes.printed("rules"))
     # An open transaction cannot be backdated, as records can.
     rules = rules.replace("transaction_seconds) > 300", "transaction_seconds) > 1")
     # Over five minutes, a short fault would not reach the 99th percentile.
-    rules = re.sub(r"(_seconds_bucket.*)\[5m\]", r"\1[10s]", rules)
-    (folder / "undelayed.yml").write_text(rules)
-    (folder / "prometheus.yml").write_text(json.dumps({
-        "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
-        "rule_files": ["undelayed.yml"],
-        "scrape_configs": [{"job_name": "thalweg",
-                            "static_configs": [{"targets": list(nodes.metrics.values())}]}]}))
-    command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
-               f"--web.listen-address={nodes.prometheus}"]
-    with running(command, folder / "prometheus.log", cwd=folder):
-        yield Prometheus(nodes.prometheus)
+    return re.sub(r"(_seconds_bucket.*)\[5m\]", r"\1[10s]", rules)
 
 
 @contextlib.contextmanager
@@ -193,7 +198,7 @@ def small_disk(folder: str) -> Iterator[Path | None]:
 def produce(nodes: Nodes) -> float:
     """Fills the topic `orders`, and returns the timestamp of each partition's first record."""
     first_s = int(time.time()) - RECORDS * SPACING_S
-    # Lag follows a batch's newest timestamp, and no real batch spans minutes.
+    # Lag counts from the start of a batch, and the consumer is to stop at one.
     producer = Producer(nodes.client_settings()
                         | {"enable.idempotence": True, "batch.num.messages": 1})
     for offset in range(RECORDS):
@@ -246,6 +251,43 @@ def check_stopped_consumer(nodes: Nodes, prometheus: Prometheus, first_s: float)
     # The timestamp is that of the scrape, so the time of the query does not matter.
     error = f"abs({series} - (timestamp({series}) - {oldest_s}))"
     prometheus.await_values(f"{error} <= bool {LAG_ERROR_MAX_S}", 1)
+
+
+def check_slow_consumer(thalweg: str, folder: Path) -> None:
+    """A consumer works through old records, while their segment is sealed and its index leaves the
+    memory. This has a node of its own, because the other checks need journals with little data."""
+    folder.mkdir()
+    rules = subprocess.check_output([thalweg, "metrics", "rules"], text=True)
+    rules = rules.replace("for: 5m", f"for: {LAG_DELAY_S}s")
+    with (SingleNode(thalweg, str(folder)) as node,
+          start_prometheus(folder, f"{HOST}:{free_ports(1)[0]}", [node.metrics], rules) as server):
+        node.await_ready()
+        node.run("topic", "create", "orders", "--partitions", 2)
+        settings = {"bootstrap.servers": node.servers, "log_level": 0}
+        producer = Producer(settings | {"batch.num.messages": 2})
+        for number in range(4_000):
+            producer.produce("orders", b"record", partition=0,
+                             timestamp=int(time.time() - 600) * 1_000 + number)
+        assert producer.flush(TIMEOUT_S) == 0
+        consumer = Consumer(settings | {"group.id": "slow", "enable.auto.commit": False})
+        consumer.assign([TopicPartition("orders", 0, 0)])
+        await_equal("Prometheus is ready", server.is_ready, True)
+
+        def states_after_reading() -> list[str]:
+            consumer.commit(consumer.consume(5, TIMEOUT_S)[-1], asynchronous=False)
+            return server.labels('ALERTS{alertname="ThalwegGroupLagging"}', "alertstate")
+
+        def has_fired() -> bool:
+            states = states_after_reading()
+            assert states, "the alert was reset"
+            return states == ["firing"]
+
+        await_equal("GroupLagging", states_after_reading, ["pending"])
+        for _ in range(150):
+            producer.produce("orders", bytes(RECORD_BYTES), partition=1)
+        await_equal("GroupLagging fires for a slow consumer", has_fired, True)
+        producer.purge()
+        consumer.close()
 
 
 def check_lag_near_disk_retention(nodes: Nodes, prometheus: Prometheus) -> None:
@@ -503,8 +545,10 @@ def check_failing_nodes_and_disks(nodes: Nodes, prometheus: Prometheus, disk: Pa
 def main(thalweg: str, folder: str) -> None:
     # The nodes inherit the mask, so that a write beyond RLIMIT_FSIZE fails instead of ending them.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGXFSZ})
+    check_slow_consumer(thalweg, Path(folder, "slow"))
     with (small_disk(folder) as disk, Nodes(thalweg, folder) as nodes,
-          start_prometheus(nodes) as prometheus):
+          start_prometheus(Path(folder), nodes.prometheus, list(nodes.metrics.values()),
+                           undelayed_rules(nodes)) as prometheus):
         nodes.await_healthy()
         nodes.run(f"topic create orders --partitions {PARTITIONS}")
         nodes.run(f"topic create strict --partitions {PARTITIONS} --config min.insync.replicas=3")

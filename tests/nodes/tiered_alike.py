@@ -201,6 +201,12 @@ class Comparison:
         assert table[1].endswith("remote bytes"), table
         assert [int(it.split()[-1]) for it in table[2:]] == remote, table
 
+        def listed() -> list[object]:
+            rows = json.loads(self.node.api("topics")[1])["rows"]
+            return [it["remote_bytes"] for it in rows if it["name"] in TOPICS]
+
+        wait_for("the list has the size", lambda: listed() == [None, sum(remote)], describe=listed)
+
     def await_starts(self, starts: list[int]) -> None:
         def found() -> list[list[int]]:
             return list(map(self.side.starts, TOPICS))

@@ -147,6 +147,9 @@ impl Column {
     pub fn text(&self, row: &Value) -> String {
         match self.kind {
             Kind::State => state(row),
+            Kind::Seconds if row["is_partial"] == true && row[self.field].is_number() => {
+                format!(">= {}", text(self.kind, &row[self.field]))
+            }
             Kind::Load => text(Kind::Share, &self.number(row).into()),
             Kind::FreeBytes => text(Kind::Bytes, &self.number(row).into()),
             kind => text(kind, &row[self.field]),

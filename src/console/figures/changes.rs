@@ -93,6 +93,7 @@ impl Changes {
             let row = topics.stored_bytes(name).map(|stored_bytes| TopicRow {
                 rates,
                 stored_bytes,
+                remote: topics.remote_size(name),
             });
             changes.push((Key::Topic(name.clone()), row.map(Row::Topic)));
             is_active

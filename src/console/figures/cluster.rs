@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use thalweg_base::activity::TopicShape;
+use thalweg_base::activity::{RemoteSize, TopicShape};
 use thalweg_base::{NodeId, Span, Ticks};
 
 use super::latency::Histogram;
@@ -46,12 +46,16 @@ impl NodeState {
         rows.map(|(key, (row, _))| (key, row))
     }
 
-    /// Adds one of this node's rows to a sum. A silent node still stores its bytes.
+    /// Adds one of this node's rows to a sum. A silent node still stores its bytes, but others may
+    /// lead its partitions now, and report their remote sizes.
     fn add_to(&self, sum: &mut TopicRow, row: &TopicRow) {
         sum.stored_bytes += row.stored_bytes;
+        let mut remote = row.remote.map(|_| RemoteSize::default());
         if !self.is_silent() {
             sum.rates += row.rates;
+            remote = row.remote;
         }
+        sum.remote = RemoteSize::sum(sum.remote, remote);
     }
 }
 

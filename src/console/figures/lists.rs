@@ -59,10 +59,18 @@ pub(super) fn topics(
             "replication_factor": shape.replication_factor,
             "is_internal": shape.is_internal,
             "stored_bytes": row.stored_bytes,
+            "is_tiered": row.remote.is_some(),
+            "remote_bytes": remote_bytes(shape, row),
             "recent": recent(model, &Subject::Topic(shape.name.clone())),
         });
         with_rates(topic, row)
     })
+}
+
+/// Returns the bytes in the object store, if exactly one leader has reported each partition.
+fn remote_bytes(shape: &TopicShape, row: &TopicRow) -> Option<u64> {
+    let whole = row.remote.filter(|it| it.partitions == shape.partitions);
+    whole.map(|it| it.bytes)
 }
 
 fn topic_cell<'a>((shape, row): &'a (&TopicShape, TopicRow), column: &str) -> Option<Cell<'a>> {
@@ -71,6 +79,7 @@ fn topic_cell<'a>((shape, row): &'a (&TopicShape, TopicRow), column: &str) -> Op
         "partitions" => Cell::of(shape.partitions.into()),
         "replication_factor" => Cell::of(shape.replication_factor.into()),
         "stored_bytes" => Cell::of(row.stored_bytes as f64),
+        "remote_bytes" => Cell::Number(remote_bytes(shape, row).map(|it| it as f64)),
         _ => Cell::of(row.rates.0[TOPIC_RATES.iter().position(|it| *it == column)?]),
     })
 }
@@ -81,6 +90,7 @@ pub(super) struct VisibleGroup<'a> {
     /// The lag in the topics that the user may describe.
     lag_records: Option<u64>,
     pub lag_seconds: Option<f64>,
+    pub is_partial: bool,
 }
 
 impl<'a> VisibleGroup<'a> {
@@ -101,7 +111,8 @@ impl<'a> VisibleGroup<'a> {
         let lag = lag.filter(|_| !group.state.is_silent());
         is_listed.then(|| Self {
             group,
-            lag_records: lag.as_ref().map(|it| it.records),
+            lag_records: lag.as_ref().and_then(Lag::known_records),
+            is_partial: lag.as_ref().is_some_and(|it| it.is_partial),
             lag_seconds: lag.and_then(|it| it.seconds(now)),
         })
     }
@@ -134,7 +145,8 @@ impl<'a> VisibleGroup<'a> {
         let topics = row.lags.iter().filter(is_shown).map(|lag| {
             json!({
                 "topic": lag.topic,
-                "lag_records": lag.records.to_string(),
+                "lag_records": lag.known_records().map(|it| it.to_string()),
+                "is_partial": lag.is_partial,
                 "lag_seconds": lag.seconds(now).filter(|_| !state.is_silent()),
             })
         });
@@ -156,6 +168,7 @@ impl<'a> VisibleGroup<'a> {
             "is_silent": state.is_silent(),
             "lag_records": self.lag_records.map(|it| it.to_string()),
             "lag_seconds": self.lag_seconds,
+            "is_partial": self.is_partial,
             "topics": topics.collect::<Value>(),
             "recent": recent,
         })

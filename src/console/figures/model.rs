@@ -148,7 +148,7 @@ fn values_of(subject: &Subject, cluster: &Cluster, now: WallMs) -> Option<Vec<Op
             let group = cluster.group(name).filter(|it| !it.state.is_silent())?;
             let lag = Lag::total(&group.row.lags, now);
             lag.map_or_else(Vec::new, |it| {
-                vec![Some(it.records as f64), it.seconds(now)]
+                vec![it.known_records().map(|it| it as f64), it.seconds(now)]
             })
         }
     })

@@ -27,12 +27,19 @@ pub(super) fn respond(
     };
     let cluster = &model.cluster;
     let permitted = || require_cluster(visibility);
+    // A silent node's groups and clients may be missing from a list, and its rates from a sum.
+    let marked = |mut list: Value| {
+        list["is_partial"] = (!cluster.silent_nodes().is_empty()).into();
+        list
+    };
     Some(match route.as_str() {
         "overview" => Ok(overview(cluster, visibility, now)),
-        "topics" => lists::topics(model, request, visibility),
-        "groups" => lists::groups(model, request, visibility, now),
+        "topics" => lists::topics(model, request, visibility).map(marked),
+        "groups" => lists::groups(model, request, visibility, now).map(marked),
         "history" => history(model, request, visibility),
-        "clients" => permitted().and_then(|()| lists::clients(model, request, visibility)),
+        "clients" => (permitted())
+            .and_then(|()| lists::clients(model, request, visibility))
+            .map(marked),
         "nodes" => permitted().map(|()| nodes(cluster)),
         "latency" => permitted().map(|()| latencies(cluster, visibility)),
         "security" => permitted().map(|()| security(cluster)),
@@ -62,7 +69,8 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
     let shapes = shapes.filter(|it| !it.is_internal);
     let groups = cluster.groups().into_iter();
     let groups = groups.filter_map(|group| VisibleGroup::of(group, visibility, None, now));
-    let lags: Vec<Option<f64>> = groups.map(|group| group.lag_seconds).collect();
+    let (lags, partial): (Vec<_>, Vec<_>) =
+        groups.map(|it| (it.lag_seconds, it.is_partial)).unzip();
     let whole = visibility.has_cluster().then_some(cluster);
     let quantile = |api, quantile| {
         let histogram = whole?.latency(&latency::name_of(api, None));
@@ -75,6 +83,7 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
         "groups": lags.len(),
         "stored_bytes": sum.stored_bytes,
         "max_lag_seconds": lags.into_iter().flatten().reduce(f64::max),
+        "is_partial": partial.contains(&true) || !cluster.silent_nodes().is_empty(),
         "clients": whole.map(|it| it.clients().len()),
         "nodes": whole.map(|it| it.local_state().figures.links.len() + 1),
         "silent_nodes": whole.map_or_else(Vec::new, Cluster::silent_nodes),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use thalweg_base::WallMs;
-use thalweg_base::activity::GroupActivity;
+use thalweg_base::activity::{GroupActivity, RemoteSize};
 
 use crate::status_notes::status_of;
 
@@ -91,6 +91,8 @@ pub(super) const TOPIC_RATES: [&str; 5] = [
 pub(super) struct TopicRow {
     pub rates: Rates<[f64; 5]>,
     pub stored_bytes: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<RemoteSize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -106,11 +108,12 @@ pub(super) struct GroupRow {
 
 impl From<&GroupActivity> for GroupRow {
     fn from(group: &GroupActivity) -> Self {
-        let lags = group.lags.iter().map(|lag| Lag {
+        let lags = group.all_lags().map(|(lag, is_partial)| Lag {
             topic: lag.topic.clone(),
             records: lag.records,
             oldest: lag.oldest,
             measured_at: lag.measured_at,
+            is_partial,
         });
         Self {
             kind: group.kind.to_owned(),
@@ -131,6 +134,9 @@ pub(super) struct Lag {
     pub oldest: Option<WallMs>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured_at: Option<WallMs>,
+    /// Whether a partition is unknown, so that the lag may be larger.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 impl Lag {
@@ -144,12 +150,21 @@ impl Lag {
                 (total.oldest, total.measured_at) = (lag.oldest, lag.measured_at);
             }
             total.records = total.records.saturating_add(lag.records);
+            total.is_partial |= lag.is_partial;
         }
         total
     }
 
+    /// Returns the records, unless their sum is partial.
+    pub fn known_records(&self) -> Option<u64> {
+        (!self.is_partial).then_some(self.records)
+    }
+
+    /// Returns the age. A partial lag is at least that old, and is never 0.
     pub fn seconds(&self, now: WallMs) -> Option<f64> {
-        crate::groups::lag_seconds(self.records, self.oldest, self.measured_at.unwrap_or(now))
+        let at = self.measured_at.unwrap_or(now);
+        let seconds = crate::groups::lag_seconds(self.records, self.oldest, at);
+        seconds.filter(|it| !self.is_partial || *it > 0.0)
     }
 }
 

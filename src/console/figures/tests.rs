@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use thalweg_base::activity::{
-    Activity, ClientActivity, ClientCounts, GroupActivity, GroupStatus, TopicActivity, TopicCounts,
-    TopicLag, TopicShape,
+    Activity, ClientActivity, ClientCounts, GroupActivity, GroupStatus, RemoteSize, TopicActivity,
+    TopicCounts, TopicLag, TopicShape,
 };
 use thalweg_base::random::Random;
 use thalweg_base::{Span, Ticks};
@@ -119,6 +119,7 @@ fn traffic(name: &str, in_records: u64) -> Activity {
         name: name.into(),
         counts,
         stored_bytes: 100,
+        remote: None,
     })
 }
 
@@ -137,6 +138,7 @@ fn group(name: &str, lags: &[(&str, u64)]) -> Activity {
         status: GroupStatus::Ok,
         notes: vec!["a note on the secret topic".to_owned()],
         lags: lags.iter().map(lag).collect(),
+        partial_lags: Vec::new(),
     })
 }
 
@@ -229,6 +231,10 @@ fn a_silent_node_is_marked_and_its_groups_have_no_lag_until_another_node_reports
     (0..5).for_each(|_| world.step(|sender| sender != 1));
 
     assert_eq!(world.get(0, "overview")["silent_nodes"], json!([2]));
+    for route in ["overview", "topics", "groups", "clients"] {
+        assert_eq!(world.get(0, route)["is_partial"], true, "{route}");
+        assert_eq!(world.get(1, route)["is_partial"], false, "{route}");
+    }
     let node = &world.get(0, "nodes")["rows"][1];
     assert_eq!(
         (&node["is_silent"], &node["age_seconds"]),
@@ -424,4 +430,62 @@ fn a_stuck_partition_has_its_topic_and_offset() {
 
     let stuck = json!([{"topic": "page-views", "partition": 2, "offset": "20", "note": note}]);
     assert_eq!(groups["rows"][0]["stuck"], stuck);
+}
+
+#[test]
+fn a_partial_lag_has_no_sum_of_records_and_keeps_its_seconds_unless_they_are_0() {
+    let mut world = World::new();
+    let Activity::Group(mut report) = group("g", &[("a", 0), ("idle", 0), ("slow", 7)]) else {
+        unreachable!("it is a group");
+    };
+    report.partial_lags = report.lags.split_off(1);
+    world.report(1, Activity::Group(report));
+
+    world.run(2);
+
+    let mut lag = |url| {
+        let row = &world.get(0, url)["rows"][0];
+        json!([row["lag_records"], row["lag_seconds"], row["is_partial"]])
+    };
+    assert_eq!(lag("groups"), json!([null, 11.0, true]));
+    assert_eq!(lag("groups?topic=idle"), json!([null, null, true]));
+    assert_eq!(lag("groups?topic=a"), json!(["0", 0.0, false]));
+    assert_eq!(world.get(0, "overview")["is_partial"], true);
+    let mut metrics = String::new();
+    world.nodes[1].0.groups.render(world.wall(), &mut metrics);
+    let samples = metrics.lines();
+    let samples = samples.filter_map(|it| it.strip_prefix("thalweg_group_lag_"));
+    let expected = [
+        r#"records{group="g",topic="a"} 0"#,
+        r#"seconds{group="g",topic="a"} 0"#,
+        r#"seconds{group="g",topic="slow"} 11"#,
+    ];
+    assert_eq!(Vec::from_iter(samples), expected);
+}
+
+#[test]
+fn a_topic_has_a_remote_size_while_the_leaders_of_all_its_partitions_report_one() {
+    let mut world = World::new();
+    world.create_topic("t");
+    let size = |world: &mut World| {
+        let row = &world.get(0, "topics?sort=remote_bytes")["rows"][0];
+        json!([row["is_tiered"], row["remote_bytes"]])
+    };
+    world.run(1);
+    assert_eq!(size(&mut world), json!([false, null]));
+
+    for (index, partitions) in [1, 3, 0].into_iter().enumerate() {
+        let bytes = 100 * u64::from(partitions);
+        let report = TopicActivity {
+            name: "t".into(),
+            remote: Some(RemoteSize { bytes, partitions }),
+            ..TopicActivity::default()
+        };
+        world.report(index, Activity::Topic(report));
+    }
+    world.run(2);
+    assert_eq!(size(&mut world), json!([true, 400]));
+
+    (0..5).for_each(|_| world.step(|sender| sender != 1));
+    assert_eq!(size(&mut world), json!([true, null]));
 }

@@ -15,6 +15,7 @@ pub mod windows;
 mod checked;
 mod damaged;
 mod fetching;
+mod prefixes;
 mod truncation;
 mod unfolding;
 mod walk;

@@ -82,7 +82,7 @@ pub enum Query {
     Page(PageId),
     /// An internal request to continue unfolding a part that other queries wait for.
     Unfold(FoldId),
-    /// A request to load the row of a stream's entry at this index. It selects nothing.
+    /// A request to load the row and the prefix of a stream's entry at this index.
     Peek(StreamId, Index),
 }
 
@@ -150,24 +150,34 @@ impl<'a> Planner<'a> {
                 }
             }
             Query::Unfold(_) => {}
-            Query::Peek(stream, from) => self.visit_heads(*stream, *from, |_| false)?,
+            Query::Peek(stream, from) => rows.extend(self.row_at(*stream, *from)?),
         }
         Ok(())
     }
 
+    /// Returns the first entry that ends above `from`. Ignores the horizon.
+    pub fn row_at(&self, stream: StreamId, from: Index) -> Result<Option<LocatedRow>, PlanError> {
+        let mut first = None;
+        self.visit_rows(stream, from, |entry| {
+            first = Some(entry);
+            false
+        })?;
+        Ok(first)
+    }
+
     /// Visits the entries that end above `from` until `visit` returns false. Ignores the horizon.
-    pub fn visit_heads(
+    pub fn visit_rows(
         &self,
         stream: StreamId,
         from: Index,
-        mut visit: impl FnMut(EntryHead) -> bool,
+        mut visit: impl FnMut(LocatedRow) -> bool,
     ) -> Result<(), PlanError> {
         let stream = self.catalog.streams.get(stream);
         let stream = stream.ok_or(JournalError::OutOfRange)?;
         let start = stream.parts.partition_point(|part| part.end <= from);
         for piece in self.pieces(stream, start) {
             let part = piece?;
-            let visit = &mut |entry: LocatedRow| visit(entry.row.head());
+            let visit = &mut visit;
             if part.end > from && !self.walk(stream.id, part, from.max(part.first), None, visit)? {
                 break;
             }

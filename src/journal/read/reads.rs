@@ -21,6 +21,7 @@ use thalweg_base::{ByteCount, IdMap, Position, Ticks};
 use thalweg_runtime::{DiskDone, DiskError, DiskOutput, FileId, Ticket};
 
 use super::plan::{LocatedRow, PlanError, Planner, Query};
+use super::prefixes::{PrefixRead, Prefixes};
 use super::ranges::{ChecksumBudget, PendingRead, block_of, file_of};
 use super::stretches::Stretches;
 use super::windows::{WindowId, Windows};
@@ -56,6 +57,8 @@ pub enum Purpose {
     Pages(PageBatch),
     /// A piece of a segment whose footer is damaged.
     Rescan(u32),
+    /// The first bytes of a payload.
+    Prefix(PrefixRead),
 }
 
 /// The read path's state: its caches, and all reads whose results the caller has not taken.
@@ -85,6 +88,7 @@ pub struct Reads {
     pub recounted: Option<ReadDone>,
     /// The number of `Query::Peek` that wait for the disk.
     pub peeks_in_flight: usize,
+    pub prefixes: Prefixes,
     /// Groups from here on may not be on the device yet. Set before a read that bypasses the cache.
     pub unwritten_from: SegmentPosition,
     pub(super) window_waiters: HashMap<WindowId, Vec<(u64, usize)>>,
@@ -131,6 +135,7 @@ impl Reads {
             scrubbed: None,
             recounted: None,
             peeks_in_flight: 0,
+            prefixes: Prefixes::default(),
             unwritten_from: SegmentPosition::default(),
             near_segments: near as u32,
             tail_missed: false,
@@ -203,6 +208,7 @@ impl Reads {
                     RECOUNT | ROWS_ONLY => {
                         Ok(rows.iter().map(LocatedRow::without_payload).collect())
                     }
+                    PEEK if self.queue_prefix(view, rows) => return None,
                     PEEK => Ok(Vec::new()),
                     DAMAGED_ROWS => return self.fetch_damaged(view, rows),
                     _ if token.checks_device() => {
@@ -234,6 +240,13 @@ impl Reads {
             };
             return Some(ReadDone { token, result });
         }
+    }
+
+    /// Queues the read of the first row's prefix. Returns false if none is needed.
+    fn queue_prefix(&mut self, view: &mut ReadView<'_>, rows: &[LocatedRow]) -> bool {
+        let read = (rows.first()).and_then(|entry| self.prefixes.begin_read(view, *entry));
+        (self.queued).extend(read.map(|read| (Purpose::Prefix(read), Reader::Lag)));
+        read.is_some()
     }
 
     fn may_load_many_rows(&self, query: &Query) -> bool {
@@ -349,6 +362,7 @@ impl Reads {
                     (segment.file, range.start.into(), range.len() as u64)
                 }
                 Purpose::Rescan(segment) => self.rescan_range(segment),
+                Purpose::Prefix(it) => (it.file, it.units().start.into(), it.units().len() as u64),
             };
             self.tickets.insert(ticket, (purpose, reader));
             let read = Read::new(ticket, file, Position(at), ByteCount(length));
@@ -370,6 +384,10 @@ impl Reads {
             }
             Purpose::Pages(batch) => self.on_pages_read(view, batch, reader, done.result),
             Purpose::Rescan(segment) => self.on_rescan_read(view, segment, reader, done.result),
+            Purpose::Prefix(read) => {
+                self.prefixes.on_read(view.catalog, read, done.result);
+                self.peeks_in_flight -= 1;
+            }
         }
         None
     }

@@ -28,9 +28,9 @@ fn a_backlog_lies_between_the_log_start_and_the_high_watermark() {
     world.flush();
     world.append(&batch(&[40])).expect("it is appended");
 
-    assert_eq!(lag(&mut world, 0), (Some(6), Some(11)));
+    assert_eq!(lag(&mut world, 0), (Some(6), Some(10)));
     assert_eq!(lag(&mut world, 2), (Some(4), Some(20)));
-    assert_eq!(lag(&mut world, 4), (Some(2), Some(32)));
+    assert_eq!(lag(&mut world, 4), (Some(2), Some(30)));
     assert_eq!(lag(&mut world, 6), (Some(0), None));
     assert_eq!(lag(&mut world, 99), (Some(0), None));
 
@@ -60,26 +60,27 @@ fn markers_give_no_timestamp_and_do_not_count_at_the_end() {
 }
 
 #[test]
-fn an_index_that_is_not_in_memory_is_loaded_for_a_new_query_only() {
+fn an_index_and_a_header_that_are_not_in_memory_are_loaded_for_a_new_query_only() {
     let mut world = World::with(&[]);
     for time in 100..200 {
-        let bytes = BatchBuilder::new().value(time, &[7; 20_000]).build();
+        let first = BatchBuilder::new().value(time, &[7; 20_000]);
+        let bytes = first.value(time + 3_600_000, b"an hour later").build();
         let batch = check_produced(&bytes).expect("a valid batch");
         world.append(&batch).expect("it is appended");
         world.flush();
     }
-    let before = query(&mut world, 3, false);
+    let before = query(&mut world, 6, false);
     world.crash();
     world.create(P, &[]);
 
     for is_repeated in [true, true, false] {
-        let backlog = query(&mut world, 3, is_repeated);
+        let backlog = query(&mut world, 6, is_repeated);
         assert_eq!((backlog.oldest, backlog.is_complete()), (None, false));
         assert_eq!(backlog.or_earlier(before), before);
         (0..10).for_each(|_| world.step());
     }
 
-    assert_eq!(lag(&mut world, 3), (Some(97), Some(103)));
+    assert_eq!(lag(&mut world, 6), (Some(194), Some(103)));
     assert!(world.journal.take_finished().is_empty());
 }
 

@@ -1,6 +1,5 @@
 //! What is remembered of each group from one round to the next, and the reports that result.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range, RangeInclusive};
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, Offset};
 
 use super::changes::Changes;
+use super::partition_lag::Lag;
 use super::status::{Findings, GroupHistory, PartitionHistory};
 use super::status_notes::{Evidence, StuckPartition, StuckPartitions};
 use super::warnings::{HELD_WAIT, Warnings};
@@ -87,28 +87,20 @@ struct TrackedPartition {
     /// The value of `TrackedGroup::rounds` when the group last had an offset here.
     round: u64,
     backlog: Option<Backlog>,
+    /// The lag that the last round has counted at `history.offset()`. It stands in for what a
+    /// leader cannot tell, so that an election or a slow disk does not reset an alert.
+    counted: Lag,
     history: PartitionHistory,
 }
 
 #[derive(Debug, Default)]
 struct Sums {
-    /// The lag in each topic, or `None` if it is unknown in any partition.
-    topics: BTreeMap<Arc<str>, Option<Lag>>,
+    topics: BTreeMap<Arc<str>, Lag>,
     partitions: usize,
     findings: Findings,
     stuck: StuckPartitions,
     warnings: Warnings,
     basis: Basis,
-}
-
-/// The lag in one or more partitions; see `TopicLag`.
-#[derive(Clone, Copy, Debug, Default)]
-struct Lag {
-    records: u64,
-    /// How many of `records` are taken as unread: see `is_last_record`.
-    waiting: u64,
-    /// The timestamp of the oldest waiting record, or else that of the oldest record.
-    oldest: Option<WallMs>,
 }
 
 impl TrackedGroups {
@@ -167,7 +159,8 @@ impl TrackedGroups {
         let mut sums = std::mem::take(&mut self.sums);
         let has_members = progress.members > 0;
         let status = (group.history).assess(sums.findings, sums.records(), has_members, now.ticks);
-        let lags = sums.lags(group.activity.as_ref(), now.wall);
+        let [lags, partial_lags] = [false, true]
+            .map(|is_partial| sums.lags(is_partial, group.activity.as_ref(), now.wall));
         if lags.iter().any(|lag| lag.measured_at == Some(now.wall)) {
             // If the group stops now, the next round must report that its lag grows.
             sums.findings.may_change_at(Some(now.ticks));
@@ -181,6 +174,7 @@ impl TrackedGroups {
             status,
             notes: sums.notes(status, &lags, &group.history, now),
             lags,
+            partial_lags,
         };
         if group.activity.as_ref() != Some(&activity) {
             group.activity = Some(activity);
@@ -262,7 +256,7 @@ impl TrackedGroup {
                 sums.warnings.held_by = sums.warnings.held_by.or(backlog.held_by);
             }
         }
-        let oldest = lag.filter(|lag| lag.waiting > 0).and_then(|lag| lag.oldest);
+        let oldest = lag.oldest.filter(|_| lag.waiting > 0);
         if let Some((oldest, kept)) = oldest.zip(commit.retention_ms) {
             findings.may_change_at(sums.warnings.add_expiry(oldest, kept, now));
         }
@@ -290,7 +284,8 @@ impl TrackedPartition {
         is_simple: bool,
         now: Ticks,
         findings: &mut Findings,
-    ) -> Option<Lag> {
+    ) -> Lag {
+        let earlier = (self.counted).advanced(self.history.offset(), commit.offset);
         let mut lag = self.backlog.and_then(|it| Lag::of(it, &commit.finished));
         let is_caught_up = lag.is_some_and(|lag| lag.records == 0);
         if let Some(lag) = &mut lag
@@ -303,7 +298,8 @@ impl TrackedPartition {
         if is_caught_up {
             self.history.note_caught_up();
         }
-        lag
+        self.counted = Lag::or_earlier(lag, earlier);
+        self.counted
     }
 
     /// Returns whether `offset` is that of the partition's last record, which may have been there
@@ -317,15 +313,14 @@ impl TrackedPartition {
 }
 
 impl Sums {
-    fn add(&mut self, commit: Commit, lag: Option<Lag>) {
+    fn add(&mut self, commit: Commit, lag: Lag) {
         let stream = commit.stream;
         match self.basis.streams.last_mut() {
             Some(last) if last.end().0 + 1 == stream.0 => *last = *last.start()..=stream,
             Some(_) | None => self.basis.streams.push(stream..=stream),
         }
-        let sum = self.topics.entry(commit.topic);
-        let sum = sum.or_insert(Some(Lag::default()));
-        *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
+        let sum = self.topics.entry(commit.topic).or_default();
+        *sum = sum.plus(lag);
         self.partitions += 1;
     }
 
@@ -356,59 +351,18 @@ impl Sums {
     /// Returns the lag in all topics, or `None` if any is unknown.
     fn records(&self) -> Option<u64> {
         let mut lags = self.topics.values();
-        lags.try_fold(0_u64, |sum, lag| Some(sum.saturating_add((*lag)?.records)))
-    }
-
-    /// Returns the known lags. `last` is the group's previous report.
-    fn lags(&self, last: Option<&GroupActivity>, now: WallMs) -> Vec<TopicLag> {
-        let last = last.map_or(&[][..], |it| &it.lags);
-        let measured = self.topics.iter().filter_map(|(topic, lag)| {
-            let lag = (*lag)?;
-            let (records, oldest) = (lag.records, lag.oldest);
-            let index = last.binary_search_by(|it| it.topic.cmp(topic));
-            let has_changed = index.is_ok_and(|index| last[index].oldest != oldest);
-            Some(TopicLag {
-                topic: topic.clone(),
-                records,
-                oldest,
-                measured_at: match lag.waiting {
-                    // A record that was read has the age 0.
-                    0 => oldest,
-                    _ => (has_changed && oldest.is_some()).then_some(now),
-                },
-            })
-        });
-        measured.collect()
-    }
-}
-
-impl Lag {
-    fn of(backlog: Backlog, finished: &[Range<i64>]) -> Option<Self> {
-        let (start, end) = (backlog.start.0, backlog.records_end?.0);
-        let length = |from: i64, until: i64| until.max(from).abs_diff(from);
-        let overlap = |range: &Range<i64>| length(range.start.max(start), range.end.min(end));
-        let finished = finished.iter().map(overlap);
-        let records = finished.fold(length(start, end), u64::saturating_sub);
-        let oldest = backlog.oldest.filter(|_| records > 0);
-        Some(Self {
-            records,
-            waiting: records,
-            oldest,
+        lags.try_fold(0_u64, |sum, lag| {
+            (!lag.is_partial).then(|| sum.saturating_add(lag.records))
         })
     }
 
-    fn plus(self, other: Self) -> Self {
-        let rank = |lag: Self| (lag.waiting > 0, lag.records > 0);
-        let oldest = match rank(self).cmp(&rank(other)) {
-            Ordering::Less => other.oldest,
-            Ordering::Greater => self.oldest,
-            // `None` is the least, so one unknown timestamp makes the result unknown.
-            Ordering::Equal => self.oldest.min(other.oldest),
+    /// Returns the partial lags, or the others. `last` is the group's previous report.
+    fn lags(&self, is_partial: bool, last: Option<&GroupActivity>, now: WallMs) -> Vec<TopicLag> {
+        let lags = self.topics.iter();
+        let lags = lags.filter(|(_, lag)| lag.is_partial == is_partial);
+        let report = |(topic, lag): (&Arc<str>, &Lag)| {
+            lag.report(topic, last.and_then(|it| it.lag_in(topic)), now)
         };
-        Self {
-            records: self.records.saturating_add(other.records),
-            waiting: self.waiting.saturating_add(other.waiting),
-            oldest,
-        }
+        lags.map(report).collect()
     }
 }

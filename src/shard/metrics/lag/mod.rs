@@ -4,14 +4,16 @@
 //! groups in the order of their names, one `Slice` per turn. It skips a group if neither its
 //! offsets nor its partitions have changed, and queries a leader only for what earlier answers do
 //! not tell. Slices are sent without waiting for earlier ones, and applied in order when they are
-//! answered or have timed out. Leaders keep no state for a coordinator, and answer at once. After a
-//! lost message the lag is unknown, and is queried again.
+//! answered or have timed out. Leaders keep no state for a coordinator, and answer at once. If
+//! one has to read from its disk, the query is repeated shortly. After a lost message the lag is
+//! partial, and is queried again.
 //!
-//! Start reading at `LagMonitor`, then `slice`, then `group_state`. `status`, `status_notes` and
-//! `warnings` assess a group. `requests` carries the queries to the leaders.
+//! Start reading at `LagMonitor`, then `slice`, then `group_state` and `partition_lag`. `status`,
+//! `status_notes` and `warnings` assess a group. `requests` carries the queries to the leaders.
 
 mod changes;
 mod group_state;
+mod partition_lag;
 mod requests;
 mod slice;
 mod status;
@@ -27,10 +29,10 @@ use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use crate::view::BrokerView;
 use thalweg_base::activity::Activity;
-use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
+use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_RETRY_WAIT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
 use thalweg_base::{Now, Ticks};
 use thalweg_journal::{ChangedStreams, Generation};
-use thalweg_log::Backlog;
+use thalweg_log::{Backlog, BacklogQuery};
 
 use changes::{Changes, Leader};
 use group_state::TrackedGroups;
@@ -44,13 +46,38 @@ pub struct LagMonitor {
     next_round: Ticks,
     /// The start of the next slice, or `None` if the round has none left.
     cursor: Option<Cursor>,
-    /// The slices that are not applied yet, oldest first, each with its token and deadline.
-    in_flight: VecDeque<(Token, Ticks, Slice)>,
+    /// The slices that are not applied yet, oldest first.
+    in_flight: VecDeque<SentSlice>,
     changes: Changes,
     groups: TrackedGroups,
     /// The groups that were measured and the offsets that were queried, since the start.
     #[cfg(feature = "testing")]
     pub work: (usize, usize),
+}
+
+#[derive(Debug)]
+struct SentSlice {
+    /// The token of its last requests.
+    token: Token,
+    sent_at: Ticks,
+    deadline: Ticks,
+    slice: Slice,
+}
+
+impl SentSlice {
+    /// Returns when the slice can be applied, unless a response comes earlier.
+    fn finished_at(&self) -> Ticks {
+        match self.slice.is_answered() && self.repeats_at().is_none() {
+            true => Ticks(0),
+            false => self.deadline,
+        }
+    }
+
+    fn repeats_at(&self) -> Option<Ticks> {
+        let at = self.sent_at + LAG_RETRY_WAIT;
+        let is_useful = self.slice.is_answered() && self.slice.is_loading();
+        (is_useful && at < self.deadline).then_some(at)
+    }
 }
 
 impl LagMonitor {
@@ -78,7 +105,7 @@ impl LagMonitor {
 
     /// Handles `Timer::Lag`: applies the oldest slice if it is finished, or ends the poll of the
     /// leaders. Returns false for a superseded timer. Otherwise the caller continues with
-    /// `next_slice` or else `begin_if_due`, and with `set_alarm`.
+    /// `repeat_if_due`, or else `next_slice`, or else `begin_if_due`, and with `set_alarm`.
     pub fn wake(&mut self, now: Now) -> bool {
         if !self.alarm.take_due(now.ticks) {
             return false;
@@ -87,11 +114,8 @@ impl LagMonitor {
             self.changes.end_poll();
             self.cursor = Some(Cursor::Start);
         }
-        let is_finished = |(_, deadline, slice): &mut (Token, Ticks, Slice)| {
-            slice.is_answered() || now.ticks >= *deadline
-        };
-        if let Some((.., slice)) = self.in_flight.pop_front_if(is_finished) {
-            for part in slice.parts {
+        if let Some(sent) = (self.in_flight).pop_front_if(|it| it.finished_at() <= now.ticks) {
+            for part in sent.slice.parts {
                 #[cfg(feature = "testing")]
                 {
                     self.work.0 += 1;
@@ -101,6 +125,19 @@ impl LagMonitor {
             }
         }
         true
+    }
+
+    /// Returns the requests that repeat one slice's incomplete queries, if any are due. They must
+    /// have `token`, and their index as the part.
+    pub fn repeat_if_due(
+        &mut self,
+        token: Token,
+        now: Ticks,
+    ) -> Option<Vec<(Leader, Vec<BacklogQuery>)>> {
+        let is_due = |it: &&mut SentSlice| it.repeats_at().is_some_and(|at| at <= now);
+        let sent = self.in_flight.iter_mut().find(is_due)?;
+        (sent.token, sent.sent_at) = (token, now);
+        Some(sent.slice.repeat())
     }
 
     /// Starts a round if one is due. Returns the requests for `on_changes`, which must have
@@ -139,15 +176,19 @@ impl LagMonitor {
         for leader in std::mem::take(&mut slice.unlisted) {
             self.changes.note_needed(leader);
         }
-        let deadline = now + LAG_QUERY_TIMEOUT;
-        self.in_flight.push_back((token, deadline, slice));
+        self.in_flight.push_back(SentSlice {
+            token,
+            sent_at: now,
+            deadline: now + LAG_QUERY_TIMEOUT,
+            slice,
+        });
     }
 
     /// Handles a leader's response. One that comes after its deadline is dropped.
     pub fn on_response(&mut self, id: RequestId, backlogs: Vec<Option<Backlog>>, turn: &mut Turn) {
         let (token, request) = id;
-        if let Ok(index) = self.in_flight.binary_search_by_key(&token, |it| it.0) {
-            self.in_flight[index].2.on_response(request, backlogs);
+        if let Some(sent) = self.in_flight.iter_mut().rfind(|it| it.token == token) {
+            sent.slice.on_response(request, backlogs);
             self.set_alarm(turn);
         }
     }
@@ -157,8 +198,10 @@ impl LagMonitor {
         let soon = turn.now.ticks + LAG_SLICE_WAIT;
         let at = match self.in_flight.front() {
             _ if self.cursor.is_some() => soon,
-            Some((.., slice)) if slice.is_answered() => soon,
-            Some((_, deadline, _)) => *deadline,
+            Some(first) => {
+                let repeats = self.in_flight.iter().filter_map(SentSlice::repeats_at);
+                repeats.fold(first.finished_at(), Ticks::min)
+            }
             None => self.changes.poll_ends_at().unwrap_or(self.next_round),
         };
         self.alarm.set(Some(at.max(soon)), turn);

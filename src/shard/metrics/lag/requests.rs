@@ -21,14 +21,16 @@ impl Shard {
         let metadata = self.metadata.image();
         let may_query_peers =
             metadata.is_some_and(|it| it.supports(MetadataVersion::AccessAndMetrics));
-        let lag = self.lag.as_ref();
+        let (token, mut requests) = (self.turn.next_token(TokenOwner::Lag), Vec::new());
+        let repeated = (self.lag.as_mut()).and_then(|lag| lag.repeat_if_due(token, now.ticks));
+        let lag = self.lag.as_ref().filter(|_| repeated.is_none());
         let slice = lag.and_then(|lag| lag.next_slice(&self.view(), &self.coordinators));
         let Some(lag) = &mut self.lag else { return };
-        let (token, mut requests) = (self.turn.next_token(TokenOwner::Lag), Vec::new());
-        if let Some(mut slice) = slice {
-            for ((node, shard), queries) in std::mem::take(&mut slice.requests) {
-                requests.push((node, PeerRequest::Backlogs(shard, queries)));
-            }
+        let backlogs = |((node, shard), queries)| (node, PeerRequest::Backlogs(shard, queries));
+        if let Some(repeated) = repeated {
+            requests.extend(repeated.into_iter().map(backlogs));
+        } else if let Some(mut slice) = slice {
+            requests.extend(slice.requests.drain(..).map(backlogs));
             lag.on_sent(token, slice, now.ticks);
         } else {
             for ((node, shard), since) in lag.begin_if_due(token, may_query_peers, now.ticks) {

@@ -44,9 +44,15 @@ pub struct Slice {
     pub requests: Vec<(Leader, Vec<BacklogQuery>)>,
     /// The leaders that the groups need, but that have listed no changes in this round.
     pub(super) unlisted: BTreeSet<Leader>,
-    /// For each request until it is answered, the part and the commit that each query is for.
-    unanswered: Vec<Vec<(usize, usize)>>,
+    /// The queries of each request, until it is answered.
+    unanswered: Vec<(Leader, Vec<SentQuery>)>,
+    /// The queries whose leaders have begun to load what the answer lacks. The next round would be
+    /// too late, since a group that advances then needs other batches.
+    loading: Vec<(Leader, Vec<SentQuery>)>,
 }
+
+/// A query, and the part and the commit that it is for.
+type SentQuery = (BacklogQuery, usize, usize);
 
 /// The state of `Slice::collect`.
 struct Collector<'a> {
@@ -131,15 +137,36 @@ impl Slice {
 
     /// Stores a response. The partitions that it lacks stay unknown.
     pub(super) fn on_response(&mut self, request: PartIndex, backlogs: Vec<Option<Backlog>>) {
-        let queries = self.unanswered.get_mut(request.0 as usize);
-        let queries = queries.map(std::mem::take).unwrap_or_default();
-        for ((part, commit), backlog) in queries.into_iter().zip(backlogs) {
+        let Some((leader, sent)) = self.unanswered.get_mut(request.0 as usize) else {
+            return;
+        };
+        let mut loading = Vec::new();
+        for ((query, part, commit), backlog) in std::mem::take(sent).into_iter().zip(backlogs) {
             self.parts[part].commits[commit].backlog = backlog;
+            if !query.is_repeated && backlog.is_some_and(|it| !it.is_complete()) {
+                loading.push((query, part, commit));
+            }
+        }
+        if !loading.is_empty() {
+            self.loading.push((*leader, loading));
         }
     }
 
     pub(super) fn is_answered(&self) -> bool {
-        self.unanswered.iter().all(Vec::is_empty)
+        self.unanswered.iter().all(|(_, sent)| sent.is_empty())
+    }
+
+    /// Returns whether a repetition of some queries would give better answers.
+    pub(super) fn is_loading(&self) -> bool {
+        !self.loading.is_empty()
+    }
+
+    /// Returns the requests that repeat the queries with incomplete answers. The slice must be
+    /// answered, so that no response to an earlier request can follow.
+    pub(super) fn repeat(&mut self) -> Vec<(Leader, Vec<BacklogQuery>)> {
+        self.unanswered = std::mem::take(&mut self.loading);
+        let queries = |sent: &[SentQuery]| sent.iter().map(|it| it.0).collect();
+        Vec::from_iter(self.unanswered.iter().map(|it| (it.0, queries(&it.1))))
     }
 }
 
@@ -304,15 +331,17 @@ impl Collector<'_> {
         let slice = &mut self.slice;
         let request = *self.request_of.entry(leader).or_insert_with(|| {
             slice.requests.push((leader, Vec::new()));
-            slice.unanswered.push(Vec::new());
+            slice.unanswered.push((leader, Vec::new()));
             slice.requests.len() - 1
         });
-        slice.requests[request].1.push(BacklogQuery {
+        let query = BacklogQuery {
             stream,
             offset,
-            is_repeated: earlier.is_some(),
-        });
-        slice.unanswered[request].push((slice.parts.len(), self.commits.len()));
+            is_repeated: of_epoch.is_some(),
+        };
+        slice.requests[request].1.push(query);
+        let sent = (query, slice.parts.len(), self.commits.len());
+        slice.unanswered[request].1.push(sent);
     }
 
     /// Moves a backlog to the end that another group's query has found in this round.

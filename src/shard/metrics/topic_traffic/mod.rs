@@ -2,8 +2,9 @@
 //!
 //! Traffic is counted when a response is built, on the shard of its connection. Only there are the
 //! errors known, and the batches that fit into a Fetch response. `sweep` keeps the stored bytes and
-//! the list of topics up to date.
+//! the list of topics up to date, and `remote` the bytes in the object store.
 
+mod remote;
 mod sweep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -43,6 +44,7 @@ pub struct TopicTraffic {
     resized: Vec<StreamId>,
     generation: Generation,
     next_poll_at: Ticks,
+    remote: remote::RemoteSizes,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +137,8 @@ impl TopicTraffic {
         out: &mut Vec<Activity>,
     ) -> bool {
         let image = metadata.image();
-        let has_more = image.is_some_and(|it| self.update(now, it, replicas));
+        let mut has_more = image.is_some_and(|it| self.update(now, it, replicas));
+        has_more |= self.update_remote(now.ticks, replicas);
         let count = self.changed.len().min(ACTIVITY_ROWS_MAX);
         for name in self.changed.drain(..count) {
             let Some(row) = self.rows.get_mut(&name) else {
@@ -150,6 +153,7 @@ impl TopicTraffic {
             if std::mem::take(&mut row.has_new_totals) || !has_new_shape {
                 row.has_totals = true;
                 out.push(Activity::Topic(TopicActivity {
+                    remote: self.remote.finished.get(&name).copied(),
                     name,
                     counts: row.counts,
                     stored_bytes: row.stored_bytes,

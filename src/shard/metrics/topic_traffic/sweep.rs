@@ -140,13 +140,18 @@ impl TopicTraffic {
         true
     }
 
+    /// Returns the name of a stream's topic, once a sweep has found it.
+    pub(super) fn topic_of(&self, stream: StreamId) -> Option<&Arc<str>> {
+        let (_, (end, name)) = self.ranges.range(..=stream).next_back()?;
+        (stream < *end).then_some(name)
+    }
+
     /// Updates a stream's topic. A stream that no sweep has found yet is measured by the next one.
     fn measure_again(&mut self, stream: StreamId, replicas: &ReplicaManager) {
-        let range = self.ranges.range(..=stream).next_back();
-        let Some((_, (_, name))) = range.filter(|(_, (end, _))| stream < *end) else {
+        let Some(name) = self.topic_of(stream).cloned() else {
             return;
         };
-        let Some(row) = self.rows.get_mut(name) else {
+        let Some(row) = self.rows.get_mut(&name) else {
             return;
         };
         let bytes = stored_bytes(stream, replicas).unwrap_or(0);
@@ -158,7 +163,7 @@ impl TopicTraffic {
         if before != bytes {
             row.stored_bytes = row.stored_bytes + bytes - before;
             if !row.is_queued() {
-                self.changed.push_back(name.clone());
+                self.changed.push_back(name);
             }
             (row.has_totals, row.has_new_totals) = (true, true);
         }

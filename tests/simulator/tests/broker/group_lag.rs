@@ -10,6 +10,7 @@ use super::*;
 pub use simulator::broker::group_lag::*;
 use thalweg_base::activity::{GroupActivity, GroupStatus};
 use thalweg_base::limits::{ACTIVITY_ROWS_MAX, LAG_SLICE_PARTITIONS_MAX};
+use thalweg_base::{Reading, ReadingValue};
 
 /// The start of the note that turns `GroupStatus::Ok` into "unknown".
 const UNKNOWN: &str = "The status is unknown: ";
@@ -514,4 +515,47 @@ fn a_reader_that_works_through_one_partition_is_not_stuck_on_the_others() {
 
     observed.advance(Span::seconds(60));
     assert_eq!(observed.group().status, GroupStatus::Stopped);
+}
+
+#[test]
+fn a_group_that_advances_through_batches_on_disk_always_has_the_time_of_its_next_record() {
+    const BATCHES: i64 = 40;
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 2);
+    let socket = broker.connect();
+    for number in 0..BATCHES {
+        for partition in 0..2 {
+            let first = BatchBuilder::new().value(TIME + number, &[7; 20_000]);
+            let batch = first.value(TIME + 3_600_000, b"an hour later").build();
+            broker.call(socket, &produce_of("t", partition, -1, batch), 9);
+        }
+    }
+    // The caches are empty afterwards.
+    broker.world.crash(true);
+    broker.boot(1);
+    let mut observed = Observed::of(broker);
+
+    for number in (0..BATCHES).step_by(3) {
+        observed.commit("g", "t", &[(0, 2 * number), (1, 2 * number + 1)]);
+
+        let records = 4 * (BATCHES - number) as u64 - 1;
+        let expected = [("t", records, Some(number))];
+        let mut seen = Vec::new();
+        for _ in 0..60 {
+            observed.advance(Span::millis(100));
+            let reports = observed.observer.reports_of("g");
+            seen.extend(reports.map(|it| lags(it).first().and_then(|lag| lag.2)));
+        }
+        assert!(seen.iter().all(|it| (Some(0)..=Some(number)).contains(it)));
+        let report = observed.observer.reports_of("g").next().expect("g");
+        assert_eq!(lags(report), expected);
+    }
+    let (shard, mut readings) = (observed.broker.world.machine(ShardId::ZERO), Vec::new());
+    thalweg_runtime::Machine::readings(shard.expect("it runs"), &mut readings);
+    let is_of_lag = |it: &&Reading| it.label.as_ref().is_some_and(|label| label.1 == "lag");
+    let reads = readings.iter().find(is_of_lag).map(|it| &it.value);
+    assert!(
+        matches!(reads, Some(ReadingValue::Whole(20..))),
+        "{reads:?}"
+    );
 }

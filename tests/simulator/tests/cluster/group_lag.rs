@@ -2,7 +2,7 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use simulator::broker::group_lag::{ACCURATE_WITHIN, Lag, lags, record_at};
+use simulator::broker::group_lag::{ACCURATE_WITHIN, Lag, TIME, lags, record_at};
 use simulator::broker::groups::commit_of;
 pub use simulator::cluster::group_lag::*;
 use thalweg_base::{ShardId, Span};
@@ -140,7 +140,7 @@ fn a_coordinator_that_hands_over_removes_the_group_at_once() {
 }
 
 #[test]
-fn lag_is_absent_while_responses_are_lost() {
+fn lag_is_partial_and_keeps_its_age_while_responses_are_lost() {
     let mut observed = Observed::start(804, [1; NODES]);
     let coordinator = observed.coordinator(0);
     let slow = LinkSpeed {
@@ -159,6 +159,9 @@ fn lag_is_absent_while_responses_are_lost() {
     observed.observers.read(&mut observed.cluster);
 
     assert_eq!(observed.reports(), [(coordinator, vec![])]);
+    let partial = &observed.observers.groups()[0].1.partial_lags[0];
+    let oldest = partial.oldest.map(|time| time.0 - TIME);
+    assert_eq!((&*partial.topic, partial.records, oldest), LAG);
     observed.advance(ACCURATE_WITHIN);
     assert_eq!(observed.reports(), [(coordinator, vec![LAG])]);
 }
