@@ -138,6 +138,71 @@ fn a_search_without_time_goes_on_by_its_cursors_and_misses_nothing() {
 }
 
 #[test]
+fn the_pages_of_a_search_count_each_record_once_in_either_order() {
+    let (node, _) = node_with_a_hundred_records();
+
+    for order in ["asc", "desc"] {
+        for limit in [1, 3, 7] {
+            let query = format!("contains=7&limit={limit}&order={order}");
+            let pages = node.api.pages(&query);
+
+            let sum = |name| pages.iter().filter_map(|it| it[name].as_u64()).sum::<u64>();
+            let sums = ["scanned_records", "matched_records"].map(sum);
+            assert_eq!(sums, [100, 19], "{query}");
+        }
+    }
+}
+
+/// Returns the name of an export, and its values.
+fn export(node: &Node, query: &str) -> (String, Vec<String>) {
+    let reply = node.api.get(&format!("format=ndjson&{query}"));
+    let name = reply.head.split('"').nth(1).expect(&reply.body);
+    let lines = reply.body.lines().map(|it| it.parse::<Value>().unwrap());
+    let page = json!({ "records": lines.collect::<Value>() });
+    (name.to_owned(), values_of(&page))
+}
+
+#[test]
+fn an_export_has_the_requested_records_or_its_name_says_how_many_it_lacks() {
+    let mut node = Node::start(1);
+    node.append(0, batch_of(&[b"0", b"1", b"2", b"3", b"4"]));
+    let lacking = |what| format!("t-lacks-{what}-incomplete.ndjson");
+
+    for (query, name, values) in [
+        ("limit=5", "t.ndjson".to_owned(), 0..5),
+        ("from=last:2&limit=2", "t.ndjson".to_owned(), 3..5),
+        ("regex=.&limit=2", lacking("up-to-3-records"), 0..2),
+        ("offsets=0:2,0:1", "t.ndjson".to_owned(), 1..3),
+        ("offsets=0:4,0:5", lacking("up-to-1-record"), 4..5),
+    ] {
+        assert_eq!(export(&node, query), (name, numbers(values)), "{query}");
+    }
+    assert_eq!(export(&node, "offsets=0:0,0:3").1, ["0", "3"]);
+    assert_eq!(
+        export(&node, "value_bytes=0").0,
+        lacking("parts-of-5-records")
+    );
+    node.api.get("offsets=0:1").assert_error(400, "for exports");
+}
+
+#[test]
+fn an_export_of_the_last_records_loses_the_oldest_to_its_size() {
+    let mut node = Node::start(1);
+    for digit in b'0'..=b'9' {
+        let batch = BatchBuilder::new().codec(Codec::Zstd);
+        node.append(0, batch.value(now(), &vec![digit; 2_000_000]).build());
+    }
+
+    let (name, values) = export(&node, "from=last:10");
+
+    assert_eq!(name, "t-lacks-up-to-2-records-incomplete.ndjson");
+    assert_eq!(
+        String::from_iter(values.iter().map(|it| &it[..1])),
+        "23456789"
+    );
+}
+
+#[test]
 fn a_search_selects_by_text_pattern_header_and_exact_field() {
     let node = Node::start(1);
     let [odd, even] =
@@ -188,6 +253,7 @@ fn a_tail_returns_the_newest_records_and_counts_the_others() {
         summary(&matching),
         (vec!["180".into(), "190".into()], "8".into())
     );
+    assert_eq!(matching["matched_records"], 10);
     assert_eq!(summary(&next), (vec!["one more".into()], "0".into()));
 }
 
@@ -287,7 +353,9 @@ fn an_export_is_an_attachment_in_which_no_cell_begins_a_formula() {
         csv.head.contains("attachment; filename=\"t.csv\""),
         "{csv:?}"
     );
-    assert!(cut.head.contains("\"t-incomplete.csv\""), "{cut:?}");
+    for expected in ["-incomplete.csv\"", "thalweg-lacks: up to 1 record\r"] {
+        assert!(cut.head.contains(expected), "{cut:?}");
+    }
     let parsed: Value = lines
         .body
         .lines()

@@ -41,6 +41,13 @@ impl ApiRequest {
         )
     }
 
+    pub(crate) fn is_reset(&self) -> bool {
+        matches!(
+            self.segments()[..],
+            ["group", "reset"] | ["groups", _, "reset"]
+        )
+    }
+
     pub(crate) fn can_delete_records(&self) -> bool {
         matches!(
             (self.method, &self.segments()[..]),
@@ -79,6 +86,8 @@ pub enum ApiResponse {
     Download {
         content_type: &'static str,
         file_name: String,
+        /// What the file lacks, in words.
+        lacks: Option<String>,
         bytes: Vec<u8>,
     },
 }

@@ -69,11 +69,6 @@ async function choose(tab, label, option) {
   await click(tab, "Show");
 }
 
-async function picture(tab, name) {
-  const folder = process.env.SCREENSHOTS;
-  if (folder) await tab.page.screenshot({ path: `${folder}/${name}.png` });
-}
-
 module.exports = {
   async "OTLP is guessed, searched by data point, and exported as it is shown"(world) {
     const { tab, send } = (own = await start(world));
@@ -86,7 +81,7 @@ module.exports = {
     await tab.showsRows("main", ["Offset", "host.name", "value"], [[1, "web-07", 0.93]]);
     await click(tab, "1");
     await tab.shows(/First matching item[^]*Guessed as otlp_metrics/, ".details");
-    await picture(tab, "otlp");
+    await tab.picture("otlp");
     await choose(tab, "Value format", "OTLP metrics");
     await tab.shows(/0\.93\s+\{"name"/, "tbody");
 
@@ -100,7 +95,7 @@ module.exports = {
     tab.expectedFailure = /status of 400/;
     await submit(tab, "Search for", "value > 80 ms");
     await tab.shows("a number is compared with a number");
-    await picture(tab, "refusal");
+    await tab.picture("refusal");
   },
 
   async "a file, field numbers and a number type decode what is binary at first"() {
@@ -112,7 +107,7 @@ module.exports = {
     tab.expectedFailure = /status of 400/;
     await tab.go("topics/orders/messages?by=field&search=id=7");
     await tab.shows("1 record, such as offset 0 of partition 0: it is binary; choose its format");
-    await picture(tab, "undecoded");
+    await tab.picture("undecoded");
 
     await choose(tab, "Value format", ".proto or .avsc file");
     await tab.shows("Choose the schema file of the values");
@@ -126,7 +121,7 @@ module.exports = {
     await tab.shows(/int64 \(a guess\)\s+Order \{"id":7\}/, "tbody");
     await choose(tab, "Key format", "Double");
     await tab.showsRows("main", ["Key"], ["21.5"]);
-    await picture(tab, "file");
+    await tab.picture("file");
 
     await tab.page.getByLabel("Search for").fill("#1 = 7");
     await choose(tab, "Value format", "Protobuf by numbers");
@@ -144,9 +139,11 @@ module.exports = {
     await click(tab, "Produce");
     await tab.shows("Records of this topic have a schema", "dialog");
     await tab.page.locator("dialog textarea[name=value]").fill("plain");
-    await click(tab, "Produce", "dialog");
-    await tab.shows("The topic has a schema in the subject samples-value", "dialog");
-    await picture(tab, "produce");
+    for (let clicks = 0; clicks < 2; clicks++) {
+      await tab.page.locator("dialog footer button").last().click();
+      await tab.shows("The topic has a schema in the subject samples-value", "dialog");
+    }
+    await tab.picture("produce");
     await click(tab, "Produce anyway", "dialog");
 
     await tab.showsRows("main", ["Offset"], [1, 0]);
@@ -163,7 +160,7 @@ module.exports = {
     await tab.go("topics/held/messages");
 
     await tab.shows(/2 offsets wait behind an open transaction[^]*No committed records here yet/);
-    await picture(tab, "transaction");
+    await tab.picture("transaction");
     await tab.page.getByRole("link", { name: "Show uncommitted records" }).click();
     await tab.showsRows("main", ["Value"], ["plain", "open"]);
   },

@@ -149,7 +149,7 @@ module.exports = {
 
     await change(tab, GROUP_PAGE, "Reset offsets", { Topic: TOPIC, Partitions: "1" });
     await tab.showsRows("dialog", ["Partition", "Current", "New"], [[1, 2, 0]]);
-    await submit(tab);
+    await tab.page.getByRole("button", { name: "Reset 1 partition" }).click();
 
     await kafka.sees(`committed ${GROUP}`, [1, 0, 3]);
   },
@@ -180,8 +180,7 @@ module.exports = {
       await tab.shows(new RegExp(`viewer lacks an ACL.* needs ${operation} on`), ALERT);
     }
     await change(tab, GROUP_PAGE, "Reset offsets");
-    await tab.shows("Reset 3 partitions", "dialog");
-    await submit(tab);
+    await tab.page.getByRole("button", { name: "Reset 3 partitions" }).click();
     await tab.shows("needs Read on the group", ALERT);
     await tab.go("cluster/1/configs");
     await tab.shows(/No permission[^]*needs DescribeConfigs on the cluster/);

@@ -19,6 +19,7 @@ const TESTS = {
   ...require("./statuses.js").early,
   ...require("./messages.js"),
   ...require("./records.js"),
+  ...require("./outcomes.js"),
   ...require("./formats.js"),
   ...require("./access.js"),
   ...require("./statuses.js").late,

@@ -82,6 +82,12 @@ class Tab {
     });
   }
 
+  /** Saves a screenshot, if SCREENSHOTS names a folder. */
+  async picture(name) {
+    const folder = process.env.SCREENSHOTS;
+    if (folder) await this.page.screenshot({ path: `${folder}/${name}.png` });
+  }
+
   /** Returns the value of the figure with this label. */
   stat(label) {
     return this.text(`.stat:has(dt:text-is("${label}")) .value`);

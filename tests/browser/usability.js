@@ -127,6 +127,9 @@ module.exports = {
     await tab.shows(/Do not stop[^]*To node 2\s+Link down/, card("Node 1"));
     await tab.go("");
     await tab.shows("Node 2 sends no figures, so the rates below do not include it.");
+    await tab.go("groups");
+    await tab.shows("A node sends no figures, so some groups may be missing.");
+    await tab.go("");
     await eventually(async () => {
       const { problems } = await cluster.command("cluster status");
       const shown = (await tab.text()).toLowerCase();

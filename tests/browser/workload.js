@@ -53,10 +53,9 @@ class Workload {
       headers: { parity: index % 2 ? "odd" : "even" },
       timestamp: this.ledgerTimeMs(index),
     }));
-    // The lag in seconds follows the newest timestamp of a batch, so this record gets its own.
+    // The group `stopped` is at the start of a batch that spans ten minutes.
     await this.send("ledger", entries.slice(0, STOPPED_AT));
-    await this.send("ledger", [entries[STOPPED_AT]]);
-    await this.send("ledger", entries.slice(STOPPED_AT + 1));
+    await this.send("ledger", entries.slice(STOPPED_AT));
     void this.produceOrders();
     await Promise.all([
       this.consume(),

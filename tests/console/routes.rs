@@ -105,6 +105,62 @@ fn a_reset_changes_offsets_only_when_it_is_executed() {
 }
 
 #[test]
+fn the_rows_of_a_preview_are_committed_as_they_are_or_not_at_all() {
+    let node = Node::open(&ANY_PORT);
+    let (browser, mut client) = (node.browser(), node.broker.connect());
+    client.create_topic("orders", 1);
+    let mut produce = || client.produce("orders", 0, Some(batch_of(&[&b"record"[..]; 9])));
+    let preview = |to: Value| {
+        let body = json!({"topic": "orders", "to": to});
+        json!({"rows": browser.post("groups/g/reset", &body).ok()["rows"], "execute": true})
+    };
+    let apply = |body: &Value| browser.post("groups/g/reset", body);
+    let committed = || column(&browser.get("groups/g").ok()["offsets"], "committed");
+
+    produce();
+    let latest = preview(json!("latest"));
+    produce();
+    apply(&latest).ok();
+    assert_eq!(committed(), ["9"]);
+
+    let (back, earliest) = (preview(json!({"shift": -2})), preview(json!("earliest")));
+    // So many rows exceed the limit of other bodies.
+    let repeated = json!({"rows": vec![&back["rows"][0]; 2_000], "execute": true});
+    assert_eq!([&back, &repeated].map(|it| apply(it).status), [200; 2]);
+    assert_eq!(apply(&earliest).json["error"]["code"], "preview_outdated");
+    assert_eq!(committed(), ["7"]);
+
+    let (earliest, latest) = (preview(json!("earliest")), preview(json!("latest")));
+    let confirmed = json!({"confirm": "orders"});
+    browser.post("topics/orders/empty", &confirmed).ok();
+    assert_eq!(apply(&earliest).status, 409);
+    (browser.change("DELETE", "groups/g", &json!({"confirm": "g"}))).ok();
+    assert_eq!(apply(&latest).status, 409);
+    assert_eq!(browser.get("groups/g").status, 404);
+}
+
+#[test]
+fn the_command_commits_a_saved_dry_run_although_records_have_arrived() {
+    let (node, scratch) = (Node::open(&ANY_PORT), Scratch::new("preview"));
+    let mut client = node.broker.connect();
+    client.create_topic("orders", 1);
+    let mut produce = || client.produce("orders", 0, Some(batch_of(&[&b"record"[..]; 9])));
+    let path = scratch.path("preview.json");
+    produce();
+    let preview = node.command("group reset-offsets g --topic orders --to-latest");
+    std::fs::write(&path, preview.to_string()).expect("it is written");
+    produce();
+
+    let file = path.display();
+    node.command(&format!(
+        "group reset-offsets g --from-file {file} --execute"
+    ));
+
+    let described = node.command("group describe g");
+    assert_eq!(column(&described["offsets"], "committed"), ["9"]);
+}
+
+#[test]
 fn a_refused_reset_names_the_field_of_the_request_and_no_flag() {
     let node = Node::open(&ANY_PORT);
 

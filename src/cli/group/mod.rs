@@ -59,7 +59,14 @@ pub fn run(command: &Group, connector: &Connector) -> Result<u8, Failure> {
 }
 
 fn list(broker: &Broker, connector: &Connector) -> Result<(), Failure> {
-    let groups = broker.admin(connector).list_groups()?;
+    let admin = broker.admin(connector);
+    let groups = admin.list_groups()?;
+    if admin.lacks_coordinators() {
+        eprintln!(
+            "thalweg: the list lacks the groups whose coordinator is down; 'thalweg cluster \
+             status' shows the offline partitions"
+        );
+    }
     let rows = groups.iter().map(|(group, lag)| json_row(group, *lag));
     broker.print(table(&groups), rows.collect())
 }

@@ -1,7 +1,9 @@
 //! `thalweg group reset-offsets`: changes the offsets at which a group resumes.
 
+use std::path::{Path, PathBuf};
+
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::description::offset_name;
 use crate::arguments::{Broker, Output};
@@ -9,12 +11,12 @@ use crate::table::Table;
 use crate::time::parse_time;
 use crate::{Failure, print_line};
 use thalweg_client::Connector;
-use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, Offsets, ResetTo};
+use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, Outdated, ResetOffsets, ResetTo};
 
 /// Flags of `group reset-offsets`, named as in `kafka-consumer-groups.sh`.
 #[derive(Args, Clone, Debug)]
 #[command(group = clap::ArgGroup::new("where").required(true).args(
-    ["to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by", "to_current"]
+    ["to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by", "to_current", "from_file"]
 ), arg = clap::Arg::new("all_topics")
     .long("all-topics")
     .action(clap::ArgAction::SetTrue)
@@ -46,6 +48,15 @@ pub struct Reset {
     /// Recommit the current offsets; partitions without one are reset to the latest offset.
     #[arg(long)]
     pub to_current: bool,
+    /// Commit exactly the offsets of a dry run that was saved with --output json, unless the
+    /// group's offsets have changed since.
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "topic",
+        requires = "execute"
+    )]
+    pub from_file: Option<PathBuf>,
     /// Apply the reset; without this flag the new offsets are only shown.
     #[arg(long)]
     pub execute: bool,
@@ -55,6 +66,13 @@ pub struct Reset {
 
 impl Reset {
     pub(crate) fn run_as(&self, connector: &Connector) -> Result<(), Failure> {
+        if let Some(path) = &self.from_file {
+            let admin = self.broker.admin(connector);
+            let done = admin.commit_previewed(&self.group, read_preview(path, &self.group)?)?;
+            return self.print(&done.map_err(|Outdated(why)| {
+                Failure::failed(format!("nothing was changed: {why}; repeat the dry run"))
+            })?);
+        }
         let to = match (self.to_offset, self.shift_by, self.to_datetime) {
             _ if self.to_earliest => ResetTo::Earliest,
             _ if self.to_latest => ResetTo::Latest,
@@ -71,18 +89,20 @@ impl Reset {
             to,
             execute: self.execute,
         })?;
-        self.print(&done.targets, &done.current, offset_name(done.is_shared))
+        self.print(&done)
     }
 
-    /// Prints the old and new offsets. `name` is the heading of the old offsets' column.
-    fn print(&self, targets: &Offsets, current: &Offsets, name: &str) -> Result<(), Failure> {
+    /// Prints the old and new offsets.
+    fn print(&self, done: &ResetOffsets) -> Result<(), Failure> {
+        let (targets, current, name) = (&done.targets, &done.current, offset_name(done.is_shared));
         if self.broker.output == Output::Json {
             let rows = targets.iter().map(|((topic, partition), offset)| {
                 let was = current.get(&(topic.clone(), *partition));
                 json!({ "topic": topic, "partition": partition, "was": was, "offset": offset })
             });
             let rows: Vec<_> = rows.collect();
-            return print_line(json!({ "executed": self.execute, "offsets": rows }));
+            let (group, executed) = (&self.group, self.execute);
+            return print_line(json!({ "group": group, "executed": executed, "offsets": rows }));
         }
         let mut table = Table::new(&["topic", "partition", name, "new"]);
         for ((topic, partition), offset) in targets {
@@ -98,7 +118,27 @@ impl Reset {
         if self.execute {
             Ok(())
         } else {
-            print_line("Nothing was changed; add --execute to apply the reset.")
+            print_line(
+                "Nothing was changed; add --execute to compute the offsets again and commit them.\n\
+                 To commit what you have seen, save it with --output json, and use --from-file.",
+            )
         }
     }
+}
+
+/// Reads what a dry run for `group` has printed as JSON.
+fn read_preview(path: &Path, group: &str) -> Result<ResetOffsets, Failure> {
+    let refusal = |why: &str| Failure::usage(format!("--from-file {}: {why}", path.display()));
+    let bytes = std::fs::read(path).map_err(|error| refusal(&error.to_string()))?;
+    let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let parse = || {
+        let mut preview = ResetOffsets::default();
+        for row in saved["offsets"].as_array()? {
+            let partition = row["partition"].as_i64()?.try_into().ok()?;
+            let at = (row["topic"].as_str()?.to_owned(), partition);
+            preview.add(at, row["was"].as_i64(), row["offset"].as_i64()?);
+        }
+        (saved["group"] == group).then_some(preview)
+    };
+    parse().ok_or_else(|| refusal("it is not what a dry run for this group prints as JSON"))
 }

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use crate::api::ApiError;
 
 use super::api_error;
-use super::body::{Body, exact, integer, invalid};
+use super::body::{Body, checked_name, exact, integer, invalid};
 use thalweg_client::Admin;
-use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, ResetTo};
+use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, Outdated, ResetOffsets, ResetTo};
 
 pub(super) fn describe(name: &str, admin: &Admin) -> Result<Value, ApiError> {
     let (found, positions) = admin.describe_group(name).map_err(api_error)?;
@@ -55,8 +55,30 @@ pub(super) fn delete(name: &str, body: &Body, admin: &Admin) -> Result<Value, Ap
 
 /// Resets the group that the path names, or else that of the field `name`.
 pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
-    let reset = parse_reset(name, body)?;
-    let done = admin.reset_offsets(&reset).map_err(api_error)?;
+    body.allow_only(match name {
+        Some(_) => &["topic", "to", "rows", "execute"],
+        None => &["name", "topic", "to", "rows", "execute"],
+    })?;
+    let group = name.map_or_else(|| body.text("name"), Ok)?;
+    let execute = body.get("execute").map_or(Some(false), Value::as_bool);
+    let execute = execute.ok_or_else(|| invalid("execute", "true or false"))?;
+    let done = match body.get("rows") {
+        None => (admin.reset_offsets(&parse_reset(group, execute, body)?)).map_err(api_error)?,
+        Some(_) if !execute || body.get("to").or(body.get("topic")).is_some() => {
+            return Err(invalid(
+                "rows",
+                "sent with execute, and without to and topic",
+            ));
+        }
+        Some(rows) => {
+            let preview = parse_rows(rows).ok_or_else(|| invalid("rows", "those of a preview"))?;
+            let done = admin.commit_previewed(group, preview).map_err(api_error)?;
+            done.map_err(|Outdated(why)| {
+                let message = format!("nothing was changed: {why}; preview the reset again");
+                ApiError::new(409, "preview_outdated", message)
+            })?
+        }
+    };
     let rows = done.targets.iter().map(|(at, offset)| {
         json!({
             "topic": at.0,
@@ -65,15 +87,28 @@ pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Va
             "new": offset.to_string(),
         })
     });
-    Ok(json!({"executed": reset.execute, "rows": rows.collect::<Value>()}))
+    Ok(json!({"executed": execute, "rows": rows.collect::<Value>()}))
 }
 
-fn parse_reset<'a>(name: Option<&'a str>, body: &'a Body) -> Result<OffsetReset<'a>, ApiError> {
-    body.allow_only(match name {
-        Some(_) => &["topic", "to", "execute"],
-        None => &["name", "topic", "to", "execute"],
-    })?;
-    let execute = body.get("execute").map_or(Some(false), Value::as_bool);
+fn parse_rows(rows: &Value) -> Option<ResetOffsets> {
+    let mut preview = ResetOffsets::default();
+    for row in rows.as_array()? {
+        let topic = checked_name(row["topic"].as_str()?).ok()?.to_owned();
+        let current = match row.get("current")? {
+            Value::Null => None,
+            offset => Some(integer(offset)?),
+        };
+        let at = (topic, integer(&row["partition"])?);
+        preview.add(at, current, integer(&row["new"])?);
+    }
+    Some(preview)
+}
+
+fn parse_reset<'a>(
+    group: &'a str,
+    execute: bool,
+    body: &'a Body,
+) -> Result<OffsetReset<'a>, ApiError> {
     let topic = body.get("topic").map(|_| body.text("topic")).transpose()?;
     let to = body.get("to").unwrap_or(&Value::Null);
     let only = to.as_object().filter(|it| it.len() == 1);
@@ -88,10 +123,10 @@ fn parse_reset<'a>(name: Option<&'a str>, body: &'a Body) -> Result<OffsetReset<
     };
     let expected = r#""earliest", "latest", {"offset": N}, {"timestamp_ms": N} or {"shift": N}"#;
     Ok(OffsetReset {
-        group: name.map_or_else(|| body.text("name"), Ok)?,
+        group,
         topic: topic.unwrap_or(ALL_TOPICS),
         topic_option: "the field topic",
-        execute: execute.ok_or_else(|| invalid("execute", "true or false"))?,
+        execute,
         to: to.ok_or_else(|| invalid("to", expected))?,
     })
 }

@@ -67,6 +67,7 @@ pub(super) fn of_api(answer: ApiResponse) -> Response {
         ApiResponse::Download {
             content_type,
             file_name,
+            lacks,
             bytes,
         } => {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
@@ -75,6 +76,9 @@ pub(super) fn of_api(answer: ApiResponse) -> Response {
             let attachment = attachment.expect("the name is plain");
             let mut response = new(200, content_type, bytes);
             (response.headers_mut()).insert(CONTENT_DISPOSITION, attachment);
+            if let Some(lacks) = lacks.and_then(|it| HeaderValue::try_from(it).ok()) {
+                response.headers_mut().insert("thalweg-lacks", lacks);
+            }
             response
         }
     }

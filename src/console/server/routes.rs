@@ -144,10 +144,14 @@ impl Console {
             return Err(ApiError::forbidden("this needs Describe on the cluster"));
         }
         let is_of_records = matches!(request.segments()[..], ["topics", _, "records", ..]);
-        let worker = if is_of_records {
+        // A reset has a row for each partition.
+        let is_large_reset = request.is_reset() && body.size_hint().lower() > BODY_BYTES_MAX as u64;
+        let worker = if is_of_records || is_large_reset {
             self.check_writable(&request)?;
             let worker = peer.busy(self.records_workers.acquire()).await?;
             request.body = read_body(body, RECORDS_BODY_BYTES_MAX).await?;
+            // Only its body tells a reset from its preview.
+            self.check_writable(&request)?;
             worker
         } else {
             request.body = read_body(body, BODY_BYTES_MAX).await?;
@@ -234,12 +238,8 @@ fn is_change(request: &ApiRequest) -> bool {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         body["execute"] != true
     };
-    let is_reset = matches!(
-        request.segments()[..],
-        ["group", "reset"] | ["groups", _, "reset"]
-    );
     let is_read = request.method == Method::Get || request.is_read_of_records();
-    !(is_read || (is_reset && is_preview()))
+    !(is_read || (request.is_reset() && is_preview()))
 }
 
 async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, ApiError> {

@@ -7,9 +7,11 @@ const TIMEOUT_MS = 40_000;
 /** A refused request. `status` is 0 if no response arrived. */
 export class ApiError extends Error {
   /** @param {number} status @param {string} message */
-  constructor(status, message) {
+  constructor(status, message, code = "") {
     super(message);
     this.status = status;
+    /** Whether a change may have been made all the same. A busy console has not begun it. */
+    this.isUncertain = (status === 0 || status >= 500) && code !== "busy";
   }
 }
 
@@ -84,7 +86,8 @@ export async function send(method, path, { body, signal } = {}) {
     redraw();
   }
   const refusal = await response.json().catch(() => null);
-  throw new ApiError(response.status, refusal?.error?.message ?? `HTTP ${response.status}`);
+  const { message = `HTTP ${response.status}`, code } = refusal?.error ?? {};
+  throw new ApiError(response.status, message, code);
 }
 
 /**

@@ -51,6 +51,10 @@ export const duration = ifKnown((seconds) => {
   return minutes > 0 ? pair(`${minutes} min`, `${whole % 60} s`) : `${whole} s`;
 });
 
+/** Formats a lag in time, which may be larger if it is partial. */
+export const lagTime = (/** @type {{lag_seconds: Figure, is_partial: boolean}} */ lag) =>
+  (lag.is_partial && lag.lag_seconds !== null ? "≥ " : "") + duration(lag.lag_seconds);
+
 /** Formats a time as `2026-12-31 23:59:59.999`, in the browser's zone. @param {number} ms */
 function localTime(ms) {
   const shifted = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);

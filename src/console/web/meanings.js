@@ -29,7 +29,7 @@ export const MEANINGS = new Map([
     "Older records are deleted to keep the disk below log.retention.disk.percent. It is unknown " +
       "without that key, and while the node has no records that may be deleted.",
   ],
-  ["Stored", "The bytes of all replicas, without those in an object store."],
+  ["Stored", "The bytes of all replicas. Those in an object store are shown as remote."],
   ["Remote", "The bytes in the object store. They are unknown until each leader has listed them."],
   [
     "Busiest topics",

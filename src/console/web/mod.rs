@@ -16,7 +16,7 @@ const ASSETS: &[(&str, &[u8])] = embedded! {
     "widgets.js" "table.js" "charts.js" "dialog.js" "format.js" "json.js" "meanings.js"
     "pages/login.js" "pages/overview.js" "pages/cluster.js" "pages/topics.js" "pages/topic.js"
     "pages/messages.js" "pages/reader.js" "pages/records.js" "pages/produce.js"
-    "pages/search.js" "pages/payload.js" "pages/formats.js"
+    "pages/search.js" "pages/payload.js" "pages/formats.js" "pages/export.js"
     "pages/groups.js" "pages/group.js" "pages/reset.js"
     "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
     "pages/configs.js" "pages/manage.js" "pages/mirror.js"

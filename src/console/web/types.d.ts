@@ -4,7 +4,7 @@
 type Figure = number | null;
 type Decimal = string;
 type Query = Record<string, string | number | boolean | null | undefined>;
-type List<Row> = { total: number; rows: Row[] };
+type List<Row> = { total: number; rows: Row[]; is_partial?: boolean };
 
 interface Session {
   login_required: boolean;
@@ -30,6 +30,7 @@ interface Overview extends Rates {
   groups: number;
   stored_bytes: Figure;
   max_lag_seconds: Figure;
+  is_partial: boolean;
   clients: Figure;
   nodes: Figure;
   silent_nodes: number[];
@@ -70,6 +71,8 @@ interface TopicRow extends Rates {
   replication_factor: number;
   is_internal: boolean;
   stored_bytes: Figure;
+  is_tiered: boolean;
+  remote_bytes: Figure;
   recent: Figure[];
 }
 
@@ -85,7 +88,8 @@ interface GroupRow {
   node: number;
   lag_records: Decimal | null;
   lag_seconds: Figure;
-  topics: { topic: string; lag_records: Decimal | null; lag_seconds: Figure }[];
+  is_partial: boolean;
+  topics: ({ topic: string } & Pick<GroupRow, "lag_records" | "lag_seconds" | "is_partial">)[];
   recent: Figure[];
 }
 
@@ -332,6 +336,7 @@ interface RecordPage {
   is_complete: boolean;
   skipped: Decimal;
   scanned_records: number;
+  matched_records: number;
   scanned_bytes: number;
   progress: number;
   conditions: Condition[];

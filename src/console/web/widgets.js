@@ -87,13 +87,13 @@ export function changeButton(label, action, props = {}) {
   return button(label, action, { ...props, ...(session.read_only ? refusal : {}) });
 }
 
-/** @param {string} text */
-export function copyButton(text) {
+/** @param {string} text @param {string} confirmation */
+export function copyButton(text, confirmation = "Copied") {
   // Browsers offer the clipboard only to HTTPS and localhost.
   if (!navigator.clipboard) return null;
   const copy = () =>
     navigator.clipboard.writeText(text).then(
-      () => toast("Copied"),
+      () => toast(confirmation),
       () => toast("The browser does not allow copying"),
     );
   return button("Copy", copy, { class: "small" });
@@ -111,6 +111,10 @@ export function empty(title, text, line) {
 export function notice(tone, ...children) {
   return h("div.notice", { class: tone, role: tone === "bad" ? "alert" : null }, children);
 }
+
+/** @param {{is_partial?: boolean} | undefined} list @param {string} effect */
+export const partialNotice = (list, effect) =>
+  list?.is_partial && notice("warn", `A node sends no figures, so ${effect}.`);
 
 /** Explains that a page needs Describe on the cluster. */
 export function clusterForbidden() {

@@ -17,6 +17,8 @@ const BATCHED_SINCE: i16 = 8;
 /// The last OffsetFetch version with topic names; later versions use ids.
 const FETCH_BY_NAME: i16 = 9;
 const GROUPS_PER_REQUEST: usize = 500;
+/// The topics whose leaders coordinate groups.
+const GROUP_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];
 
 /// The committed offsets of each group whose coordinator has returned all of them.
 type Commits = BTreeMap<GroupId, Vec<(Partition, i64)>>;
@@ -50,6 +52,17 @@ impl Admin {
         lags.extend(commits.filter_map(|(id, offsets)| Some((id, lag_of(&offsets, &ends)?))));
         let with_lag = |(id, group)| (group, lags.get(&id).copied());
         Ok(groups.into_iter().map(with_lag).collect())
+    }
+
+    /// Returns whether some groups may have no coordinator, so that no broker lists them. It is
+    /// false if the caller may not describe the internal topics.
+    pub fn lacks_coordinators(&self) -> bool {
+        let request = metadata_request(GROUP_TOPICS);
+        let client = self.connect().ok();
+        let metadata = client.and_then(|mut it| try_call(&mut it, &request, NEWEST));
+        let topics = metadata.iter().flat_map(|it| &it.topics);
+        let mut partitions = topics.flat_map(|it| &it.partitions);
+        partitions.any(|it| it.leader_id.0 < 0)
     }
 }
 

@@ -20,7 +20,7 @@ use thalweg_wire::membership::PartitionOf;
 use thalweg_wire::messages::describe_groups_response::DescribedGroupMember;
 use thalweg_wire::messages::{ConsumerGroupDescribeRequest, DescribeGroupsRequest, TopicName};
 
-pub use reset::{ALL_TOPICS, OffsetReset, ResetOffsets, ResetTo};
+pub use reset::{ALL_TOPICS, OffsetReset, Outdated, ResetOffsets, ResetTo};
 
 pub type Offsets = BTreeMap<PartitionOf, i64>;
 

@@ -6,8 +6,9 @@ use super::{Admin, Offsets, shares};
 use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::member::{self, GroupMember};
-use crate::{EARLIEST, Failure, Interface, LATEST};
+use crate::{Coordinator, EARLIEST, Failure, Interface, LATEST};
 use thalweg_base::escape;
+use thalweg_wire::membership::PartitionOf;
 
 /// The `topic` of a reset for all of the group's topics. It is not a legal topic name.
 pub const ALL_TOPICS: &str = "*";
@@ -39,11 +40,16 @@ pub enum ResetTo {
 }
 
 /// A group's offsets before and after a reset.
+#[derive(Debug, Default)]
 pub struct ResetOffsets {
     pub current: Offsets,
     pub targets: Offsets,
     pub is_shared: bool,
 }
+
+/// Why a preview no longer holds, as a clause for a message.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Outdated(pub String);
 
 impl Admin {
     /// Computes the new offsets, and with `execute` commits them.
@@ -51,31 +57,106 @@ impl Admin {
         let named = (reset.topic != ALL_TOPICS).then(|| reset.parse_topic());
         let named = named.transpose()?;
         let mut coordinator = self.coordinator(KeyType::Group, reset.group)?;
-        let is_shared = shares::described(&mut coordinator)?.is_some();
-        let current = if is_shared {
-            let positions = shares::positions(&mut coordinator)?.into_iter();
-            let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));
-            starts.collect()
-        } else {
-            member::committed(&mut coordinator, None)?
-        };
+        let (current, is_shared) = current_offsets(&mut coordinator)?;
         let mut targets = Offsets::new();
         for (topic, only) in reset.scope(named, &current)? {
             targets.extend(reset.targets_in(self, topic, &only, &current)?);
         }
-        if reset.execute && !targets.is_empty() {
-            let what = format!("group {} (it must have no members)", reset.group);
-            if is_shared {
-                shares::alter_offsets(&mut coordinator, &targets, &what)?;
-            } else {
-                let code = GroupMember::nobody().send_commit(&mut coordinator, targets.clone())?;
-                self.check(code, None, &what)?;
-            }
-        }
-        Ok(ResetOffsets {
+        let offsets = ResetOffsets {
             current,
             targets,
             is_shared,
+        };
+        if reset.execute {
+            self.commit_reset(&mut coordinator, &offsets)?;
+        }
+        Ok(offsets)
+    }
+
+    /// Commits exactly the targets of an earlier dry run, unless the group's offsets have changed
+    /// since, or a target has left its log. A repetition succeeds, and changes nothing.
+    pub fn commit_previewed(
+        &self,
+        group: &str,
+        mut preview: ResetOffsets,
+    ) -> Result<Result<ResetOffsets, Outdated>, Failure> {
+        let mut coordinator = self.coordinator(KeyType::Group, group)?;
+        let (current, is_shared) = current_offsets(&mut coordinator)?;
+        preview.is_shared = is_shared;
+        if let Some(outdated) = preview.changed_in(&current) {
+            return Ok(Err(outdated));
+        }
+        for topic in super::topics_of(preview.targets.keys()) {
+            // A group can skip to the end while the log start is unknown, as when the store fails.
+            let starts = self.offsets_at(topic, EARLIEST).unwrap_or_default();
+            let ends = self.offsets_at(topic, LATEST)?;
+            if let Some(outdated) = preview.outside(&starts, &ends) {
+                return Ok(Err(outdated));
+            }
+        }
+        self.commit_reset(&mut coordinator, &preview)?;
+        Ok(Ok(preview))
+    }
+
+    fn commit_reset(
+        &self,
+        coordinator: &mut Coordinator,
+        offsets: &ResetOffsets,
+    ) -> Result<(), Failure> {
+        let group = coordinator.group_id();
+        let what = format!("group {} (it must have no members)", group.as_str());
+        match &offsets.targets {
+            targets if targets.is_empty() => Ok(()),
+            targets if offsets.is_shared => shares::alter_offsets(coordinator, targets, &what),
+            targets => {
+                let code = GroupMember::nobody().send_commit(coordinator, targets.clone())?;
+                self.check(code, None, &what)
+            }
+        }
+    }
+}
+
+/// Returns the group's offsets, and whether it is a share group.
+fn current_offsets(coordinator: &mut Coordinator) -> Result<(Offsets, bool), Failure> {
+    if shares::described(coordinator)?.is_none() {
+        return Ok((member::committed(coordinator, None)?, false));
+    }
+    let positions = shares::positions(coordinator)?.into_iter();
+    let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));
+    Ok((starts.collect(), true))
+}
+
+impl ResetOffsets {
+    /// Adds a row of a preview.
+    pub fn add(&mut self, at: PartitionOf, current: Option<i64>, target: i64) {
+        self.current.extend(current.map(|it| (at.clone(), it)));
+        self.targets.insert(at, target);
+    }
+
+    /// Names a partition whose offset is `now` neither the previewed one nor its target.
+    fn changed_in(&self, now: &Offsets) -> Option<Outdated> {
+        let (at, _) = self.targets.iter().find(|(at, target)| {
+            now.get(*at) != self.current.get(*at) && now.get(*at) != Some(*target)
+        })?;
+        let text = |of: &Offsets| of.get(at).map_or("none".to_owned(), i64::to_string);
+        let (topic, before, now) = (escape::name(&at.0), text(&self.current), text(now));
+        Some(Outdated(format!(
+            "the group's offset in {topic}:{} has changed from {before} to {now}",
+            at.1
+        )))
+    }
+
+    /// Names a target that a consumer would replace by its `auto.offset.reset`.
+    fn outside(&self, starts: &Offsets, ends: &Offsets) -> Option<Outdated> {
+        ends.iter().find_map(|(at, end)| {
+            let target = self.targets.get(at)?;
+            let start = starts.get(at).unwrap_or(&0);
+            let (topic, partition) = at;
+            (!(start..=end).contains(&target)).then(|| {
+                Outdated(format!(
+                    "{topic}:{partition} now has the offsets {start} to {end}, and not {target}"
+                ))
+            })
         })
     }
 }
@@ -243,6 +324,19 @@ mod tests {
             let refusal = parse_partitions(wrong).expect_err(wrong);
             assert!(refusal.message.contains("orders:0,1"), "{refusal:?}");
         }
+    }
+
+    #[test]
+    fn a_preview_holds_until_the_group_commits_or_a_target_leaves_the_log() {
+        let at = |offset| Offsets::from([(("t".to_owned(), 0), offset)]);
+        let mut preview = ResetOffsets::default();
+        preview.add(("t".to_owned(), 0), Some(5), 3);
+
+        let changed = [at(5), at(3), at(6), Offsets::new()].map(|it| preview.changed_in(&it));
+        let outside = [(3, 3), (4, 9), (0, 2)].map(|it| preview.outside(&at(it.0), &at(it.1)));
+
+        assert_eq!(changed.map(|it| it.is_some()), [false, false, true, true]);
+        assert_eq!(outside.map(|it| it.is_some()), [false, true, true]);
     }
 
     #[test]

@@ -5,8 +5,9 @@
 //! partition, the one whose unread records are the newest goes next.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use super::page::{Keep, Page};
+use super::page::{Keep, Page, Tally};
 use super::query::Query;
 use super::scanner::{Ranges, Scanner, Select, Sink};
 use super::starts::offsets_in;
@@ -24,13 +25,14 @@ struct Frontier {
     span: u64,
 }
 
-/// Returns the newest selected records of `ranges`, and lowers their ends to what remains.
+/// Returns the newest selected records of `ranges`, and lowers their ends to what remains. The
+/// tally has only the records above the new ends, since the next read scans the others again.
 pub fn scan<T>(
     query: &Query,
     select: Select<'_, T>,
     ranges: &mut Ranges,
     scanner: &mut Scanner,
-) -> Result<Page<T>, Failure> {
+) -> Result<(Page<T>, Tally), Failure> {
     let offsets = offsets_in(ranges);
     let span = query.limit.div_ceil(ranges.len().max(1)) as u64;
     let timestamp = i64::MAX;
@@ -41,6 +43,7 @@ pub fn scan<T>(
     let mut scan = Scan {
         page: Page::new(Keep::Newest, query.limit, query.page_bytes_max()),
         frontiers: frontiers.collect(),
+        windows: Vec::new(),
         select,
         ranges,
         scanner,
@@ -56,18 +59,21 @@ pub fn scan<T>(
     while let Some(partition) = scan.next_partition().filter(|_| !scan.scanner.is_spent()) {
         scan.read_windows(&[partition])?;
     }
+    let tally = scan.passed();
     for (partition, range) in scan.ranges {
         range.end = scan
             .page
             .dropped_offset(*partition)
             .map_or(range.end, |it| it + 1);
     }
-    Ok(scan.page)
+    Ok((scan.page, tally))
 }
 
 struct Scan<'a, T> {
     page: Page<T>,
     frontiers: BTreeMap<i32, Frontier>,
+    /// The partition, offsets and records of each window that was read to its end.
+    windows: Vec<(i32, Range<i64>, Tally)>,
     select: Select<'a, T>,
     ranges: &'a mut Ranges,
     scanner: &'a mut Scanner,
@@ -84,6 +90,20 @@ impl<T> Scan<'_, T> {
         let (partition, frontier) = open.max_by_key(|it| it.1.timestamp)?;
         let is_newer = Some(frontier.timestamp) > self.page.oldest_timestamp();
         (is_newer || !self.page.is_full()).then_some(*partition)
+    }
+
+    /// Counts the records that are newer than those which the page has dropped.
+    fn passed(&self) -> Tally {
+        let mut sum = Tally::default();
+        for (partition, window, tally) in &self.windows {
+            let dropped = self.page.dropped_offset(*partition);
+            match dropped.zip(self.page.scanned_at_dropped(*partition)) {
+                Some((offset, [_, with])) if window.contains(&offset) => sum.add(tally.since(with)),
+                Some((offset, _)) if offset >= window.end => {}
+                Some(_) | None => sum.add(*tally),
+            }
+        }
+        sum
     }
 
     fn read_windows(&mut self, partitions: &[i32]) -> Result<(), Failure> {
@@ -103,9 +123,9 @@ impl<T> Scan<'_, T> {
         for (partition, window) in windows {
             let seen = self.scanner.seen.remove(&partition).unwrap_or_default();
             if !unread[&partition].is_empty() {
-                self.scanner.scanned_records -= seen.records;
                 continue;
             }
+            self.windows.push((partition, window.clone(), seen.tally));
             self.page.prepend(partition, &mut earlier);
             self.ranges
                 .entry(partition)

@@ -230,29 +230,53 @@ pub fn json(entry: &Entry<Content>) -> Value {
     record
 }
 
-/// Builds an attachment. Its name says if it lacks records that were requested, or a part of one.
+/// What an export lacks of the records that were requested.
+#[derive(Debug, Default)]
+pub struct Omissions {
+    /// An upper bound on the missing records of the available partitions.
+    pub records_max: u64,
+    pub unavailable_partitions: u64,
+    /// The records that a search could not decode, and that may match.
+    pub undecoded_records: u64,
+}
+
+/// Builds an attachment. Its name says how much it lacks, in whole records or parts of them.
 pub fn export(
     format: Format,
     topic: &str,
     columns: &Columns,
     records: impl Iterator<Item = Entry<Content>>,
-    mut is_whole: bool,
+    omissions: &Omissions,
 ) -> ApiResponse {
     let (content_type, extension, mut text) = match format {
         Format::Csv => ("text/csv; charset=utf-8", "csv", csv_heading(columns)),
         Format::Json | Format::Ndjson => ("application/x-ndjson", "ndjson", String::new()),
     };
+    let mut cut = 0;
     for entry in records {
-        is_whole &= !entry.content.is_truncated();
+        cut += u64::from(entry.content.is_truncated());
         text += &match format {
             Format::Csv => csv_row(&entry),
             Format::Json | Format::Ndjson => format!("{}\n", json(&entry)),
         };
     }
-    let remark = if is_whole { "" } else { "-incomplete" };
+    let counts = [
+        ("up to ", omissions.records_max, "record"),
+        ("", omissions.unavailable_partitions, "partition"),
+        ("up to ", omissions.undecoded_records, "undecoded record"),
+        ("parts of ", cut, "record"),
+    ];
+    let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
+    let phrases = counts.map(|(lead, count, noun)| {
+        format!("{lead}{count} {noun}{}", if count == 1 { "" } else { "s" })
+    });
+    let lacks = phrases.reduce(|one, other| format!("{one} and {other}"));
+    let remark = |it: &String| format!("-lacks-{}-incomplete", it.replace(' ', "-"));
+    let remark = lacks.as_ref().map(remark).unwrap_or_default();
     ApiResponse::Download {
         content_type,
         file_name: format!("{topic}{remark}.{extension}"),
+        lacks,
         bytes: text.into_bytes(),
     }
 }
@@ -378,6 +402,7 @@ mod tests {
                 offset: record.offset,
                 timestamp: record.timestamp,
                 bytes: content.encoded_bytes(),
+                scanned: Default::default(),
                 content,
             };
 

@@ -3,7 +3,8 @@
 //! `query` parses a read, and `read` runs it: `starts` finds where each partition begins, `scanner`
 //! fetches, `decode` turns binary formats into JSON, `filter` selects, `page` keeps a bounded
 //! result, and `encode` formats it. The server keeps nothing between reads: `cursor` has the
-//! positions. `backward` drives the scanner from the newest records. `produce` writes records.
+//! positions. `backward` drives the scanner from the newest records, and `listed` to given
+//! offsets. `produce` writes records.
 //!
 //! A search `expression` becomes a `condition`. `field` and `otlp` find its values in a record, and
 //! `comparison` and `operand` compare them.
@@ -19,6 +20,7 @@ mod encode;
 mod expression;
 mod field;
 mod filter;
+mod listed;
 mod number;
 mod operand;
 mod otlp;

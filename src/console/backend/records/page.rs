@@ -11,6 +11,27 @@ pub enum Keep {
     Newest,
 }
 
+/// A number of scanned records, and of those that could not be decoded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub records: u64,
+    pub undecoded: u64,
+}
+
+impl Tally {
+    pub fn add(&mut self, more: Self) {
+        self.records += more.records;
+        self.undecoded += more.undecoded;
+    }
+
+    pub fn since(self, earlier: Self) -> Self {
+        Self {
+            records: self.records - earlier.records,
+            undecoded: self.undecoded - earlier.undecoded,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Entry<T> {
     pub partition: i32,
@@ -18,6 +39,8 @@ pub struct Entry<T> {
     pub timestamp: i64,
     /// The size that counts against the limit.
     pub bytes: usize,
+    /// What its scan had read of the partition before this record, and with it.
+    pub scanned: [Tally; 2],
     pub content: T,
 }
 
@@ -30,8 +53,9 @@ pub struct Page<T> {
     partitions: BTreeMap<i32, VecDeque<Entry<T>>>,
     count: usize,
     bytes: usize,
-    /// The offset of each partition's dropped record that is next to the kept ones.
-    dropped: BTreeMap<i32, i64>,
+    /// The offset and `Entry::scanned` of each partition's dropped record that is next to the kept
+    /// ones.
+    dropped: BTreeMap<i32, (i64, [Tally; 2])>,
     pub dropped_count: u64,
 }
 
@@ -91,13 +115,18 @@ impl<T> Page<T> {
                 Keep::Newest => self.pop_oldest(),
             };
             self.dropped
-                .extend(dropped.map(|it| (it.partition, it.offset)));
+                .extend(dropped.map(|it| (it.partition, (it.offset, it.scanned))));
             self.dropped_count += 1;
         }
     }
 
     pub fn dropped_offset(&self, partition: i32) -> Option<i64> {
-        self.dropped.get(&partition).copied()
+        self.dropped.get(&partition).map(|it| it.0)
+    }
+
+    /// Returns `Entry::scanned` of the record at `dropped_offset`.
+    pub fn scanned_at_dropped(&self, partition: i32) -> Option<[Tally; 2]> {
+        self.dropped.get(&partition).map(|it| it.1)
     }
 
     /// Returns the offset at which the next page begins, if `partition` may add no more to this.
@@ -105,12 +134,8 @@ impl<T> Page<T> {
         (self.dropped_offset(partition)).filter(|_| self.keep == Keep::Oldest)
     }
 
-    pub fn has_all_records(&self) -> bool {
-        self.count == self.count_max
-    }
-
     pub fn is_full(&self) -> bool {
-        self.has_all_records() || self.dropped_count > 0
+        self.count == self.count_max || self.dropped_count > 0
     }
 
     /// Removes the records of `partition`, so that they can be added again after earlier ones.

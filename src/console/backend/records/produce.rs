@@ -50,6 +50,9 @@ pub fn respond(
     }
     if let Err(failure) = PRODUCERS.send(cluster, &records) {
         let mut error = api_error(failure);
+        if error.status == 503 {
+            error.message += "; unacknowledged records may have been written";
+        }
         if records.iter().any(|record| record.written().is_some()) {
             error.code = "partly_written";
             error.message += &format!("; written records: {}", written_indexes(&records));

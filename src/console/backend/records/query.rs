@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::columns::Columns;
 use super::cursor::Cursor;
 use super::filter::Criteria;
+use super::listed::Listed;
 use crate::api::{ApiError, ApiRequest, Method};
 use crate::backend::body::{Body, invalid};
 use thalweg_client::offsets::IsolationLevel;
@@ -31,7 +32,7 @@ const BROWSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const PARAMETERS: &str = "partition from cursor limit contains regex header field isolation tail \
     format budget_ms value_bytes key ignore_case order columns key_format value_format \
-    key_message value_message";
+    key_message value_message offsets";
 
 /// Where a read without a cursor begins, in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub struct Query {
     pub partition: Option<i32>,
     pub start: Start,
     pub cursor: Option<Cursor>,
+    /// The only records that an export is to have, wherever `start` is.
+    pub listed: Option<Listed>,
     pub limit: usize,
     pub criteria: Criteria,
     pub columns: Columns,
@@ -93,11 +96,17 @@ impl Query {
                 "order=desc reads back from latest, an offset or a time, and cannot tail",
             ));
         }
+        let listed = request.parameter("offsets")?;
+        if listed.is_some() && format == Format::Json {
+            let message = "parameter offsets is for exports: add format=ndjson or format=csv";
+            return Err(ApiError::bad_request(message));
+        }
         let cursor = request.query.get("cursor");
         let budget = request.parameter("budget_ms")?.map(Duration::from_millis);
         Ok(Self {
             partition: request.parameter("partition")?,
             start,
+            listed,
             cursor: cursor.map(|text| Cursor::decode(text)).transpose()?,
             limit: within(request, "limit", 1..=records_max)?.unwrap_or(records),
             criteria: Criteria::parse(request)?,
@@ -115,6 +124,13 @@ impl Query {
 
     pub fn is_search_or_export(&self) -> bool {
         !self.criteria.is_empty() || self.format != Format::Json
+    }
+
+    /// Returns whether the oldest records go if a page cannot hold all. No cursor follows a file,
+    /// so one of the last records must not lose the newest to its limit in bytes.
+    pub fn keeps_newest(&self) -> bool {
+        let is_last = matches!(self.start, Start::Last(count) if count <= self.limit);
+        self.is_tail || (is_last && self.cursor.is_none() && self.format != Format::Json)
     }
 
     /// Returns the time limit, which `budget` can only lower.

@@ -1,6 +1,6 @@
 //! Runs one read: a page of a browse or search, a poll of a tail, or an export.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use serde_json::{Value, json};
 use super::DecompressionLimit;
 use super::backward;
 use super::cursor::Cursor;
-use super::decode::Decoder;
-use super::encode::{self, Content};
+use super::decode::{Decoded, Decoder};
+use super::encode::{self, Content, Omissions};
 use super::filter::Filter;
-use super::page::{Keep, Page};
+use super::listed::Listed;
+use super::page::{Keep, Page, Tally};
 use super::query::{Format, Query, Start};
-use super::scanner::{Ranges, Scanner, Select, Sink};
+use super::scanner::{Ranges, Scanner, Select, Selection, Sink};
 use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after, ranges_before};
 use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
@@ -32,15 +33,30 @@ struct Outcome {
     skipped: u64,
     /// The offsets after the cursor, in the available partitions.
     remaining: u64,
+    /// The records that the cursor has passed. The next read scans any others again.
+    scanned: Tally,
+    /// The matches that the cursor has passed, but that newer ones have pushed out of the page.
+    displaced: u64,
 }
 
-/// Decodes and filters records, and counts those that are not decoded.
+/// Decodes and filters records, and keeps the first reason for not decoding one.
 struct Selector<'a> {
     query: &'a Query,
     decoder: Decoder,
     filter: Filter,
-    undecoded_records: Cell<u64>,
     first_undecoded: OnceCell<Value>,
+}
+
+impl Outcome {
+    fn omissions(&self, query: &Query, scanner: &Scanner) -> Omissions {
+        let unread = self.remaining.saturating_add(self.displaced);
+        let is_search = !query.criteria.is_empty();
+        Omissions {
+            records_max: unread.saturating_add(scanner.uncommitted_offsets),
+            unavailable_partitions: scanner.unavailable.len() as u64,
+            undecoded_records: if is_search { self.scanned.undecoded } else { 0 },
+        }
+    }
 }
 
 impl<'a> Selector<'a> {
@@ -49,20 +65,28 @@ impl<'a> Selector<'a> {
             query,
             decoder,
             filter,
-            undecoded_records: Cell::new(0),
             first_undecoded: OnceCell::new(),
         }
     }
 
-    fn select(&self, partition: i32, record: &Record) -> Option<(Content, usize)> {
+    fn select(&self, partition: i32, record: &Record) -> Selection<Content> {
         let decoded = self.decoder.decode(record);
-        if let Some(reason) = self.filter.why_undecoded(&decoded) {
-            self.undecoded_records.set(self.undecoded_records.get() + 1);
+        let reason = self.filter.why_undecoded(&decoded);
+        let is_undecoded = reason.is_some();
+        if let Some(reason) = reason {
             self.first_undecoded.get_or_init(|| {
                 let offset = record.offset.to_string();
                 json!({ "partition": partition, "offset": offset, "reason": reason })
             });
         }
+        let content = self.content_of(decoded);
+        Selection {
+            content,
+            is_undecoded,
+        }
+    }
+
+    fn content_of(&self, decoded: Decoded<'_>) -> Option<(Content, usize)> {
         let item = self.filter.select(&decoded)?.item;
         let cells = self.query.columns.cells(&decoded, item.as_ref());
         let item = item.map(|it| it.summary());
@@ -89,9 +113,24 @@ pub fn respond(
         scanner.time_max = scanner.time_max.max(BACKWARD_TIME_WITH_REGISTRY);
     }
     let select = |partition, record: &Record| selector.select(partition, record);
+    if let Some(listed) = &query.listed {
+        return export_listed(query, topic, listed, &select, &mut scanner).map_err(api_error);
+    }
     let outcome = read(query, &select, &mut cursor, &mut scanner).map_err(api_error)?;
+    render(outcome, &selector, topic, &cursor, &scanner)
+}
+
+/// Builds the JSON or the file for what a read has found.
+fn render(
+    outcome: Outcome,
+    selector: &Selector<'_>,
+    topic: &str,
+    cursor: &Cursor,
+    scanner: &Scanner,
+) -> Result<ApiResponse, ApiError> {
+    let query = selector.query;
     let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
-    let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
+    let omissions = outcome.omissions(query, scanner);
     let mut records = Vec::from_iter(outcome.page.into_oldest_first());
     // A part of the topic is no reason to refuse: later records may have other types.
     let is_all = is_complete && query.cursor.is_none() && !query.is_tail;
@@ -104,30 +143,56 @@ pub fn respond(
     }
     let records = records.into_iter();
     if query.format != Format::Json {
-        let may_lack_matches = !query.criteria.is_empty() && selector.undecoded_records.get() > 0;
-        let has_ended = is_complete && scanner.uncommitted_offsets == 0;
-        let is_whole = (has_ended || has_all) && !may_lack_matches;
-        let file = encode::export(query.format, topic, &query.columns, records, is_whole);
+        let file = encode::export(query.format, topic, &query.columns, records, &omissions);
         return Ok(file);
     }
-    let unavailable = scanner.unavailable.iter();
-    let unavailable = unavailable.map(|it| json!({ "partition": it.0, "message": it.1 }));
+    let undecoded = outcome.scanned.undecoded;
     let mut response = json!({
         "cursor": cursor.encode(),
         "is_complete": is_complete,
         "skipped": outcome.skipped.to_string(),
-        "scanned_records": scanner.scanned_records,
+        "scanned_records": outcome.scanned.records,
+        "matched_records": outcome.displaced + records.len() as u64,
         "scanned_bytes": scanner.scanned_bytes,
         "progress": progress(cursor.covered, outcome.remaining),
         "conditions": selector.filter.conditions(),
-        "undecoded_records": selector.undecoded_records.get(),
-        "first_undecoded": selector.first_undecoded.get(),
+        "undecoded_records": undecoded,
+        "first_undecoded": selector.first_undecoded.get().filter(|_| undecoded > 0),
         "offsets_behind_open_transaction": scanner.uncommitted_offsets.to_string(),
-        "unavailable_partitions": unavailable.collect::<Value>(),
+        "unavailable_partitions": unavailable_partitions(scanner),
     });
     // The macro would copy them.
     response["records"] = records.map(|it| encode::json(&it)).collect();
     Ok(ApiResponse::Json(response))
+}
+
+fn export_listed(
+    query: &Query,
+    topic: &str,
+    listed: &Listed,
+    select: Select<'_, Content>,
+    scanner: &mut Scanner,
+) -> Result<ApiResponse, Failure> {
+    let mut page = Page::new(Keep::Oldest, query.limit, query.page_bytes_max());
+    listed.scan(select, &mut page, scanner)?;
+    let records = Vec::from_iter(page.into_oldest_first());
+    let omissions = Omissions {
+        records_max: listed.0.len().saturating_sub(records.len()) as u64,
+        ..Omissions::default()
+    };
+    let (columns, records) = (&query.columns, records.into_iter());
+    Ok(encode::export(
+        query.format,
+        topic,
+        columns,
+        records,
+        &omissions,
+    ))
+}
+
+fn unavailable_partitions(scanner: &Scanner) -> Value {
+    let row = |(partition, why)| json!({ "partition": partition, "message": why });
+    scanner.unavailable.iter().map(row).collect()
 }
 
 fn progress(covered: u64, remaining: u64) -> f64 {
@@ -155,7 +220,7 @@ fn read(
         keep_newest(&mut ranges, query.limit, scanner)?;
         skipped = skipped.saturating_add(offsets - offsets_in(&ranges));
     }
-    let keep = if query.is_tail {
+    let keep = if query.keeps_newest() {
         Keep::Newest
     } else {
         Keep::Oldest
@@ -164,14 +229,22 @@ fn read(
     let mut sink = Sink {
         page: &mut page,
         select,
-        ends_when_full: is_search && !query.is_tail,
+        ends_when_full: is_search && keep == Keep::Oldest,
     };
     // The caller's budget counts only now, since no cursor can resume the search for the starts.
     scanner.time_max = scanner.time_max.min(query.budget);
-    (scanner.scanned_records, scanner.scanned_bytes) = (0, 0);
+    scanner.scanned_bytes = 0;
     scanner.scan(&mut ranges, &mut sink)?;
-    if query.is_tail {
-        skipped = skipped.saturating_add(page.dropped_count);
+    let displaced = match keep {
+        Keep::Newest => page.dropped_count,
+        Keep::Oldest => 0,
+    };
+    let mut scanned = Tally::default();
+    for (partition, seen) in &scanner.seen {
+        let closed = page
+            .closed_at(*partition)
+            .and(page.scanned_at_dropped(*partition));
+        scanned.add(closed.map_or(seen.tally, |[before, _]| before));
     }
     for (partition, range) in &mut ranges {
         range.start = page.closed_at(*partition).unwrap_or(range.start);
@@ -181,8 +254,10 @@ fn read(
     cursor.covered = cursor.covered.saturating_add(offsets - remaining);
     Ok(Outcome {
         page,
-        skipped,
+        skipped: skipped.saturating_add(displaced),
         remaining,
+        scanned,
+        displaced,
     })
 }
 
@@ -194,7 +269,7 @@ fn read_backward(
 ) -> Result<Outcome, Failure> {
     let mut ranges = ranges_before(cursor, scanner)?;
     let offsets = offsets_in(&ranges);
-    let page = backward::scan(query, select, &mut ranges, scanner)?;
+    let (page, scanned) = backward::scan(query, select, &mut ranges, scanner)?;
     for (partition, range) in &ranges {
         cursor.positions.insert(*partition, Some(range.end));
     }
@@ -204,6 +279,8 @@ fn read_backward(
         page,
         skipped: 0,
         remaining,
+        scanned,
+        displaced: 0,
     })
 }
 

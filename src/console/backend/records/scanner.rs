@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::DecompressionLimit;
-use super::page::{Entry, Page};
+use super::page::{Entry, Page, Tally};
 use super::query::Query;
 use super::starts::offsets_in;
 use thalweg_base::failure::Failure;
@@ -38,8 +38,14 @@ const RECORD_FRAME_BYTES: usize = 7;
 /// The offsets that remain to be read, per partition.
 pub type Ranges = BTreeMap<i32, Range<i64>>;
 
-/// Returns the content and size of a partition's record for the page, or `None` to leave it out.
-pub type Select<'a, T> = &'a dyn Fn(i32, &Record) -> Option<(T, usize)>;
+/// Examines a record of a partition.
+pub type Select<'a, T> = &'a dyn Fn(i32, &Record) -> Selection<T>;
+
+pub struct Selection<T> {
+    /// The record's content and size for the page, or `None` to leave it out.
+    pub content: Option<(T, usize)>,
+    pub is_undecoded: bool,
+}
 
 /// Receives the records of a scan.
 pub struct Sink<'a, T> {
@@ -52,7 +58,7 @@ pub struct Sink<'a, T> {
 /// The records of one partition that a scan has passed to its sink.
 #[derive(Default)]
 pub struct Seen {
-    pub records: u64,
+    pub tally: Tally,
     pub bytes: u64,
     pub first_timestamp: Option<i64>,
 }
@@ -79,7 +85,6 @@ pub struct Scanner {
     started: Instant,
     /// The time from `started` after which a scan ends.
     pub time_max: Duration,
-    pub scanned_records: u64,
     pub scanned_bytes: u64,
     /// What the last scan has read.
     pub seen: BTreeMap<i32, Seen>,
@@ -100,7 +105,6 @@ impl Scanner {
             decompression_limit: limit,
             started: Instant::now(),
             time_max: query.time_max(),
-            scanned_records: 0,
             scanned_bytes: 0,
             seen: BTreeMap::new(),
             unavailable: BTreeMap::new(),
@@ -356,18 +360,21 @@ impl Scanner {
             if !range.contains(&record.offset) {
                 continue;
             }
-            self.scanned_records += 1;
+            let selection = (sink.select)(partition, &record);
             let seen = self.seen.entry(partition).or_default();
-            seen.records += 1;
+            let before = seen.tally;
+            seen.tally.records += 1;
+            seen.tally.undecoded += u64::from(selection.is_undecoded);
             seen.bytes += size;
             seen.first_timestamp.get_or_insert(record.timestamp);
             range.start = record.offset + 1;
-            if let Some((content, bytes)) = (sink.select)(partition, &record) {
+            if let Some((content, bytes)) = selection.content {
                 sink.page.add(Entry {
                     partition,
                     offset: record.offset,
                     timestamp: record.timestamp,
                     bytes,
+                    scanned: [before, seen.tally],
                     content,
                 });
             }

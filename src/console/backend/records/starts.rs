@@ -3,7 +3,7 @@
 use super::cursor::{self, Cursor, PARTITIONS_MAX};
 use super::page::{Keep, Page};
 use super::query::{Query, Start};
-use super::scanner::{Ranges, Scanner, Sink};
+use super::scanner::{Ranges, Scanner, Selection, Sink};
 use crate::api::ApiError;
 use thalweg_base::failure::Failure;
 use thalweg_client::{Cluster, EARLIEST, LATEST};
@@ -124,7 +124,10 @@ pub fn keep_newest(
         }
         let mut sink = Sink {
             page: &mut page,
-            select: &|_, _| Some(((), 0)),
+            select: &|_, _| Selection {
+                content: Some(((), 0)),
+                is_undecoded: false,
+            },
             ends_when_full: false,
         };
         scanner.scan(&mut ends, &mut sink)?;

@@ -4,7 +4,16 @@ import { h } from "../dom.js";
 import { byteRate, exact, percent, plural, rate } from "../format.js";
 import { load } from "../poll.js";
 import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
-import { badge, empty, loaded, muted, name, pageHeader, topicLinks } from "../widgets.js";
+import {
+  badge,
+  empty,
+  loaded,
+  muted,
+  name,
+  pageHeader,
+  partialNotice,
+  topicLinks,
+} from "../widgets.js";
 
 /** @param {Child} first @param {Child} second */
 const twoLines = (first, second) => [first, h("small.muted", {}, second)];
@@ -69,6 +78,7 @@ export const clientsPage = () => () => {
   });
   return [
     pageHeader("Clients", clients.data && plural(clients.data.total, "client")),
+    partialNotice(clients.data, "its clients are missing"),
     h("section.card", {}, h("header", {}, filterBox("Filter clients", state)), body),
   ];
 };

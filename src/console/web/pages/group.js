@@ -1,7 +1,7 @@
 // One group: lag over time, members and committed offsets.
 
 import { h } from "../dom.js";
-import { compact, duration, exact, plural, words } from "../format.js";
+import { compact, duration, exact, lagTime, plural, words } from "../format.js";
 import { load } from "../poll.js";
 import { href } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
@@ -45,7 +45,7 @@ const MEMBER_COLUMNS = [
 const TOPIC_LAG_COLUMNS = [
   { label: "Topic", cell: (it) => link("topics", it.topic) },
   numberColumn("Lag in records", "lag_records", exact),
-  numberColumn("Lag in time", "lag_seconds", duration),
+  { label: "Lag in time", kind: "number", cell: lagTime },
 ];
 
 /** @type {Page} */
@@ -94,7 +94,8 @@ function explanation(row) {
   const meaning = row.is_silent
     ? "The group's coordinator sends no figures."
     : row.stuck.length === 0 && STATUS_MEANINGS.get(row.status);
-  const lines = [...(meaning ? [meaning] : []), ...row.notes].map((note) => {
+  const partial = row.is_partial ? ["A partition has no figures, so the lag may be larger."] : [];
+  const lines = [...(meaning ? [meaning] : []), ...partial, ...row.notes].map((note) => {
     const stuck = row.stuck.find((it) => it.note === note);
     return h("p", {}, note, stuck && [" ", recordLink(stuck, stuck.offset, "Show the record")]);
   });
@@ -112,7 +113,7 @@ function stats(row) {
   return h(
     "dl.stats",
     {},
-    stat("Lag in time", duration(row.lag_seconds), "age of the oldest uncommitted record"),
+    stat("Lag in time", lagTime(row), "age of the oldest uncommitted record"),
     stat("Lag in records", exact(row.lag_records), `in ${plural(row.topics.length, "topic")}`),
     stat("Members", exact(row.members), plural(row.rebalances, "rebalance")),
   );

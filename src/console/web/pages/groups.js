@@ -3,10 +3,18 @@
 import { session } from "../api.js";
 import { sparkline } from "../charts.js";
 import { h } from "../dom.js";
-import { duration, exact, plural, words } from "../format.js";
+import { exact, lagTime, plural, words } from "../format.js";
 import { load } from "../poll.js";
 import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
-import { empty, groupStatus, link, loaded, pageHeader, topicLinks } from "../widgets.js";
+import {
+  empty,
+  groupStatus,
+  link,
+  loaded,
+  pageHeader,
+  partialNotice,
+  topicLinks,
+} from "../widgets.js";
 
 /** @type {Record<string, Column<GroupRow>>} */
 export const GROUP_COLUMNS = {
@@ -21,7 +29,7 @@ export const GROUP_COLUMNS = {
   members: numberColumn("Members", "members", exact, "optional"),
   recent: { label: "Recent lag", kind: "optional", cell: (it) => sparkline(it.recent, "second") },
   records: numberColumn("Lag in records", "lag_records", exact),
-  seconds: numberColumn("Lag in time", "lag_seconds", duration),
+  seconds: { label: "Lag in time", sort: "lag_seconds", kind: "number", cell: lagTime },
 };
 
 /** @type {Page} */
@@ -36,6 +44,7 @@ export const groupsPage = () => () => {
   const meaning = "Lag in time is the age of the oldest record that a group has not committed";
   return [
     pageHeader("Groups", groups.data && `${plural(groups.data.total, "group")} · ${meaning}`),
+    partialNotice(groups.data, "some groups may be missing"),
     h("section.card", {}, h("header", {}, filterBox("Filter groups", state)), body),
   ];
 };

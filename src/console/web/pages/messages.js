@@ -2,28 +2,16 @@
 
 import { queryString } from "../api.js";
 import { meter } from "../charts.js";
-import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, exact, percent, plural, printable } from "../format.js";
 import { href, parameter, route, setQuery } from "../route.js";
-import {
-  button,
-  changeButton,
-  empty,
-  failure,
-  field,
-  input,
-  muted,
-  notice,
-  select,
-} from "../widgets.js";
+import { button, changeButton, empty, failure, muted, notice } from "../widgets.js";
+import { openExport } from "./export.js";
 import { openProduce, openProduceAgain } from "./produce.js";
 import { Reader } from "./reader.js";
 import { recordTable } from "./records.js";
 import { columns, noMatch, readQuery, searchForm } from "./search.js";
 import { topicHeader } from "./topic.js";
-
-const DOWNLOAD_MS_MAX = 60_000;
 
 /** @type {Page} */
 export function messagesPage(topic, signal) {
@@ -37,9 +25,15 @@ export function messagesPage(topic, signal) {
   };
   const form = searchForm(restart);
   const toggleTail = () => {
-    if (!reader.isTail) restart({ tail: true });
-    else if (reader.running) reader.stop();
-    else void reader.run();
+    if (reader.isTail && reader.running) reader.stop();
+    else if (!form.isValid() || form.submitTyped({ tail: true })) return;
+    else if (reader.isTail) void reader.run();
+    else restart({ tail: true });
+  };
+  const exportRecords = () => {
+    if (!form.isValid()) return;
+    form.submitTyped({});
+    openExport(topic, reader);
   };
   const onWritten = () => reader.isTail || restart({});
   const produce = () => openProduce(topic, reader.records, onWritten);
@@ -50,10 +44,10 @@ export function messagesPage(topic, signal) {
         topic,
         "Reading here joins no group and commits nothing",
         button(tailLabel, toggleTail, { "aria-keyshortcuts": "l" }),
-        button("Export", () => openExport(topic, reader)),
+        button("Export", exportRecords),
         changeButton("Produce", produce, { class: "primary", "aria-keyshortcuts": "n" }),
       ),
-      h("section.card", {}, form(), status(reader), results(topic, reader, onWritten)),
+      h("section.card", {}, form.draw(), status(reader), results(topic, reader, onWritten)),
     ];
   };
 }
@@ -63,8 +57,8 @@ function status(reader) {
   const { last, running, isTail, skipped } = reader;
   if (!last) return null;
   const isSearch = parameter("search") !== "";
-  const count = reader.records.length;
-  const scanned = `${plural(reader.scannedRecords, "record")} (${bytes(reader.scannedBytes)})`;
+  const [count, shown] = [reader.matchedRecords, reader.records.length];
+  const scanned = `${plural(reader.scannedRecords, "record")} (${bytes(reader.scannedBytes)} read)`;
   const order = reader.isReversed || reader.isBackward ? "newest first" : "oldest first";
   const found = isSearch
     ? `${exact(count)} found in ${scanned}, ${order}`
@@ -76,6 +70,7 @@ function status(reader) {
     {},
     isTail && h("b.dot", { class: running ? "good" : "warn" }, running ? "Tailing" : "Paused"),
     h("span", { role: isTail ? null : "status" }, found),
+    shown < count && muted(`Showing ${exact(shown)}`),
     skipped > 0n && muted(`Skipped ${plural(skipped, "record")} ${why}`),
     isSearch && !isTail && [meter(last.progress, progress), muted(progress), moreButton(reader)],
   );
@@ -170,46 +165,4 @@ function omissions({ firstUndecoded: first, undecodedRecords, uncommittedOffsets
 function linkedOffset() {
   if (!parameter("partition") || parameter("search") || parameter("tail")) return undefined;
   return /^offset:0*(\d+)$/.exec(parameter("from"))?.[1];
-}
-
-/** @param {string} topic @param {Reader} reader */
-function openExport(topic, reader) {
-  openForm({
-    title: "Export records",
-    verb: "Download",
-    body: () => [
-      h("p.muted", {}, "The export has the start, partition, search, formats and columns shown."),
-      h(
-        "div.fields",
-        {},
-        field(
-          "Format",
-          select("format", [
-            ["ndjson", "JSON lines"],
-            ["csv", "CSV"],
-          ]),
-        ),
-        field(
-          "Records, at most",
-          input("limit", { type: "number", min: 1, max: 10000, value: "1000", required: true }),
-        ),
-      ),
-    ],
-    async action(fields) {
-      const [format, limit] = [fields("format"), fields("limit")];
-      // Without a search, a file of the newest records is in the order in which they were written.
-      const isLast = reader.isReversed || (reader.isBackward && !parameter("search"));
-      const start = isLast ? { from: `last:${limit}`, order: null } : {};
-      const query = { ...reader.query, ...start, tail: null, format, limit };
-      // A plain link could not send the session's token.
-      const response = await reader.request(query);
-      const anchor = document.createElement("a");
-      anchor.href = URL.createObjectURL(await response.blob());
-      const offered = /filename="([^"]+)"/.exec(response.headers.get("Content-Disposition") ?? "");
-      anchor.download = offered?.[1] ?? `${topic}.${format}`;
-      anchor.click();
-      setTimeout(() => URL.revokeObjectURL(anchor.href), DOWNLOAD_MS_MAX);
-      return `Saved ${anchor.download}`;
-    },
-  });
 }

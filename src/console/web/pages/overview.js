@@ -2,7 +2,7 @@
 
 import { session } from "../api.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, duration, exact, latency, plural, rate } from "../format.js";
+import { byteRate, bytes, exact, lagTime, latency, plural, rate } from "../format.js";
 import { load } from "../poll.js";
 import { href } from "../route.js";
 import { table } from "../table.js";
@@ -54,9 +54,10 @@ export const overviewPage = () => () => {
 /** @param {number[]} nodes */
 function silence(nodes) {
   const list = new Intl.ListFormat("en-GB").format(nodes.map(String));
+  const groups = "Some groups may be missing.";
   return nodes.length === 1
-    ? `Node ${list} sends no figures, so the rates below do not include it.`
-    : `Nodes ${list} send no figures, so the rates below do not include them.`;
+    ? `Node ${list} sends no figures, so the rates below do not include it. ${groups}`
+    : `Nodes ${list} send no figures, so the rates below do not include them. ${groups}`;
 }
 
 /** Counts as the findings and the nodes do: with internal topics. @param {Overview} it */
@@ -77,6 +78,7 @@ function summary(it) {
 
 /** @param {Overview} it */
 function stats(it) {
+  const lag = lagTime({ lag_seconds: it.max_lag_seconds, is_partial: it.is_partial });
   return h(
     "dl.stats",
     {},
@@ -88,7 +90,7 @@ function stats(it) {
         latency(it.produce_p99_seconds),
         `median ${latency(it.produce_p50_seconds)}`,
       ),
-    stat("Largest lag", duration(it.max_lag_seconds), `of ${plural(it.groups, "group")}`),
+    stat("Largest lag", lag, `of ${plural(it.groups, "group")}`),
     stat("Errors", rate(it.errors_per_second), "in Produce and Fetch"),
     stat("Stored", bytes(it.stored_bytes), `in ${plural(allPartitions(it), "partition")}`),
   );

@@ -69,11 +69,12 @@ export function preview(payload, item) {
 /** Shows the whole value of a header. @param {Payload} payload */
 export function headerValue(payload) {
   if (!payload) return muted("null");
+  const cut = payload.is_truncated && [" ", badge(`Cut here, of ${bytes(payload.size)}`, "warn")];
   if (isBinary(payload)) {
     const number = payload.decoded && [h("code", {}, payload.decoded), guess(payload), " "];
-    return [number, muted("hex "), h("code", {}, hex(bytesOf(payload)))];
+    return [number, muted("hex "), h("code", {}, hex(bytesOf(payload))), cut];
   }
-  return h("code", {}, printable(payload.text ?? ""));
+  return [h("code", {}, printable(payload.text ?? "")), cut];
 }
 
 /** Returns the forms in which a payload can be shown, the best first. @param {Present} payload */
@@ -113,7 +114,7 @@ export function payloadSection(label, payload) {
         badge(`${isInteger(payload) ? "Or schema" : "Schema"} id ${payload.schema_id}`),
       isCut && badge("Cut here; an export has up to 2 MiB", "warn"),
       h("span.segments", { role: "group", "aria-label": `${label} as` }, choices),
-      copyButton(text),
+      copyButton(text, isCut ? `Copied only the start shown, of ${bytes(payload.size)}` : "Copied"),
     ];
     const props = { tabindex: 0, "aria-label": label, class: chosen === "Hex" && "hex" };
     return [

@@ -24,8 +24,12 @@ export function openProduce(topic, shown, onWritten) {
     "Records of this topic have a schema, so its consumers may fail on a value of plain text.";
   openForm({
     title: `Produce to ${topic}`,
-    verb: () => (warning ? "Produce anyway" : "Produce"),
-    isDestructive: () => warning !== "",
+    verb: "Produce",
+    next: () =>
+      warning !== "" && {
+        verb: "Produce anyway",
+        action: (fields) => write(topic, recordOf(fields), onWritten),
+      },
     onChange: (fields) => (isTombstone = fields("tombstone") !== ""),
     body: () => [
       h(
@@ -50,22 +54,23 @@ export function openProduce(topic, shown, onWritten) {
       h("label.check", {}, input("tombstone", { type: "checkbox" }), "No value (a tombstone)"),
       (warning || caution) && h("div", { role: "alert" }, notice("warn", warning || caution)),
     ],
-    async action(fields) {
-      const record = {
-        key: fields("key") || null,
-        value: isTombstone ? null : fields("value"),
-        headers: parseHeaders(fields("headers")),
-        partition: fields("partition") ? Number(fields("partition")) : undefined,
-      };
-      return write(topic, record, onWritten, warning === "").catch((error) => {
+    action: (fields) =>
+      write(topic, recordOf(fields), onWritten, true).catch((error) => {
         const { status, message } = toApiError(error);
         if (status !== TOPIC_HAS_SCHEMA) throw error;
         warning = `${sentence(message.slice(0, message.lastIndexOf(";")))}.`;
         return undefined;
-      });
-    },
+      }),
   });
 }
+
+/** @param {import("../dialog.js").Fields} fields */
+const recordOf = (fields) => ({
+  key: fields("key") || null,
+  value: fields("tombstone") ? null : fields("value"),
+  headers: parseHeaders(fields("headers")),
+  partition: fields("partition") ? Number(fields("partition")) : undefined,
+});
 
 /** @param {string} topic @param {KafkaRecord} shown @param {() => void} onWritten */
 export function openProduceAgain(topic, shown, onWritten) {
@@ -122,7 +127,10 @@ async function readWhole(topic, { partition, offset }) {
 async function write(topic, record, onWritten, checksSchema = false) {
   const body = { records: [record], check_schema: checksSchema };
   /** @type {{records: {partition: number, offset: Decimal}[]}} */
-  const { records } = await call("POST", `${topicPath(topic)}/records`, { body });
+  const { records } = await call("POST", `${topicPath(topic)}/records`, { body }).catch((error) => {
+    if (toApiError(error).isUncertain) onWritten();
+    throw error;
+  });
   onWritten();
   return `Written to partition ${records[0].partition} at offset ${exact(records[0].offset)}`;
 }

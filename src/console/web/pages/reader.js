@@ -21,6 +21,8 @@ export class Reader {
   last;
   /** @type {import("../api.js").ApiError | undefined} */
   error;
+  /** The matches so far, of which a tail shows only the newest. */
+  matchedRecords = 0;
   scannedRecords = 0;
   scannedBytes = 0;
   undecodedRecords = 0;
@@ -33,6 +35,8 @@ export class Reader {
   skipped = 0n;
   /** Set while requests are being sent. @type {AbortController | undefined} */
   running;
+  /** Settles when the current page has been read. @type {Promise<void> | undefined} */
+  paging;
 
   /** @param {string} topic @param {Query} query @param {AbortSignal} pageEnd */
   constructor(topic, query, pageEnd) {
@@ -64,7 +68,7 @@ export class Reader {
     const signal = AbortSignal.any([this.running.signal, this.pageEnd]);
     this.error = undefined;
     try {
-      await (this.isTail ? this.#tail(signal) : this.#page(signal));
+      await (this.isTail ? this.#tail(signal) : (this.paging = this.#page(signal)));
     } catch (error) {
       if (!signal.aborted) this.error = toApiError(error);
     }
@@ -108,6 +112,7 @@ export class Reader {
     const page = await (await this.request(query, signal)).json();
     signal.throwIfAborted();
     this.last = page;
+    this.matchedRecords += page.matched_records;
     this.scannedRecords += page.scanned_records;
     this.scannedBytes += page.scanned_bytes;
     this.skipped += BigInt(page.skipped);

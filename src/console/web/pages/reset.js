@@ -1,6 +1,6 @@
 // The dialog that resets a group's offsets. It applies only what it has previewed.
 
-import { call, session } from "../api.js";
+import { call, session, toApiError } from "../api.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
 import { UNKNOWN, exact, plural } from "../format.js";
@@ -8,6 +8,7 @@ import { numberColumn, table } from "../table.js";
 import { field, input, notice, select } from "../widgets.js";
 
 const PREVIEW_ROWS_MAX = 200;
+const PREVIEW_OUTDATED = 409;
 
 const PARTITIONS = { pattern: " *\\d{1,9}( *, *\\d{1,9})* *", placeholder: "All, or like 0, 2" };
 
@@ -55,10 +56,24 @@ export function openReset(group) {
   let edits = 0;
   /** @type {ResetRow[] | undefined} */
   let preview;
-  const mayApply = () => preview !== undefined && preview.length > 0 && !session.read_only;
+  async function apply() {
+    const body = { name: group.name, rows: preview, execute: true };
+    await call("POST", "group/reset", { body }).catch((error) => {
+      if (toApiError(error).status === PREVIEW_OUTDATED) preview = undefined;
+      throw error;
+    });
+    return `Reset the offsets of ${plural(body.rows?.length ?? 0, "partition")}`;
+  }
   openForm({
     title: "Reset offsets",
-    verb: () => (mayApply() ? `Reset ${plural(preview?.length ?? 0, "partition")}` : "Preview"),
+    verb: "Preview",
+    changesNothing: true,
+    next: () =>
+      Boolean(preview?.length) &&
+      !session.read_only && {
+        verb: `Reset ${plural(preview?.length ?? 0, "partition")}`,
+        action: apply,
+      },
     onChange(fields) {
       [topic, target, preview] = [fields("topic"), fields("to"), undefined];
       edits++;
@@ -75,32 +90,27 @@ export function openReset(group) {
         field("Move to", select("to", TARGETS)),
         amountField(target),
       ),
-      h(
-        "div.preview",
-        { role: "status" },
-        preview
-          ? previewTable(preview)
-          : h("p.muted", {}, "Nothing changes until you have seen the preview."),
-      ),
+      h("div.preview", { role: "status" }, previewTable(preview)),
     ],
     async action(fields) {
-      const [execute, editsBefore] = [mayApply(), edits];
+      const editsBefore = edits;
+      preview = undefined;
       const text = fields("amount");
       const amount = target === "timestamp_ms" ? String(new Date(text).getTime()) : text;
       const to = text ? { [target]: amount } : target;
       const scope = [topic, fields("partitions")].filter(Boolean).join(":");
-      const body = { name: group.name, topic: scope || undefined, to, execute };
+      const body = { name: group.name, topic: scope || undefined, to };
       /** @type {{rows: ResetRow[]}} */
       const { rows } = await call("POST", "group/reset", { body });
-      if (execute) return `Reset the offsets of ${plural(rows.length, "partition")}`;
       if (edits === editsBefore) preview = rows;
       return undefined;
     },
   });
 }
 
-/** @param {ResetRow[]} rows */
+/** @param {ResetRow[]} [rows] */
 function previewTable(rows) {
+  if (!rows) return h("p.muted", {}, "Nothing changes until you have seen the preview.");
   const more = rows.length - PREVIEW_ROWS_MAX;
   return [
     table(COLUMNS, rows.slice(0, PREVIEW_ROWS_MAX), (it) => `${it.topic} ${it.partition}`),

@@ -59,13 +59,19 @@ function withZone(time) {
   return `${time}${hour ? "" : " 00:00"} ${west > 0 ? "-" : "+"}${offset}`;
 }
 
-/** @param {(changes: Query) => void} restart */
+/**
+ * Returns the form. `submitTyped` applies what was typed since the last search, with `more`, and
+ * returns whether there was any.
+ * @param {(changes: Query) => void} restart
+ */
 export function searchForm(restart) {
   let [start, kind] = [parameter("from").split(":")[0], searchKind()];
   const formats = formatFields();
-  const onsubmit = (/** @type {Event} */ event) => {
-    event.preventDefault();
-    const fields = fieldsOf(event);
+  /** The form, once it is edited. @type {HTMLFormElement | null} */
+  let edited = null;
+  const submit = (/** @type {EventTarget | null} */ form, /** @type {Query} */ more = {}) => {
+    const fields = fieldsOf(form);
+    edited = null;
     const typed = fields("at").trim();
     const at = start === "time" ? withZone(typed) : typed.replaceAll(",", "");
     restart({
@@ -78,16 +84,28 @@ export function searchForm(restart) {
       ...chosenFormats(fields),
       uncommitted: fields("uncommitted") && true,
       tail: null,
+      ...more,
     });
+  };
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    submit(event.currentTarget);
+  };
+  const oninput = (/** @type {Event} */ event) =>
+    (edited = /** @type {HTMLFormElement} */ (event.currentTarget));
+  const submitTyped = (/** @type {Query} */ more) => {
+    const form = edited;
+    if (form) submit(form, more);
+    return form !== null;
   };
   const chooseStart = (/** @type {Event} */ event) => (start = valueOf(event));
   const chooseKind = (/** @type {Event} */ event) => (kind = valueOf(event));
-  return () => {
+  const draw = () => {
     const placeholder = SEARCHES.find(([it]) => it === kind)?.[2];
     const search = { type: "search", "aria-keyshortcuts": "/", placeholder };
     return h(
       "form.search",
-      { onsubmit, role: "search" },
+      { onsubmit, oninput, role: "search" },
       field("Start at", select("from", STARTS, { value: start, onchange: chooseStart })),
       startField(start),
       textField("Partition", "partition", { type: "number", min: 0, placeholder: "All" }),
@@ -104,6 +122,7 @@ export function searchForm(restart) {
       ),
     );
   };
+  return { draw, submitTyped, isValid: () => edited?.reportValidity() ?? true };
 }
 
 /** @param {string} label @param {string} name @param {Props} props */

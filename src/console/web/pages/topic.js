@@ -16,6 +16,7 @@ import {
   inAndOut,
   loaded,
   pageHeader,
+  partialNotice,
   rangePicker,
   stat,
 } from "../widgets.js";
@@ -164,11 +165,12 @@ function remoteBytes(partitions) {
 /** @param {string} topic */
 function groups(topic) {
   const { name, status, records, seconds } = GROUP_COLUMNS;
-  const body = loaded(load("groups", { topic, sort: "name" }), ({ rows }) => {
+  const list = load("groups", { topic, sort: "name" });
+  const body = loaded(list, ({ rows }) => {
     if (rows.length === 0) return empty("No group consumes this topic");
     return table([name, status, records, seconds], rows, (it) => it.name);
   });
-  return card("Groups", body);
+  return card("Groups", [partialNotice(list.data, "some groups may be missing"), body]);
 }
 
 /** @param {string} topic */

@@ -17,6 +17,7 @@ import {
   link,
   loaded,
   pageHeader,
+  partialNotice,
   select,
   toggle,
 } from "../widgets.js";
@@ -48,7 +49,13 @@ export const TOPIC_COLUMNS = {
   bytesIn: numberColumn("Bytes in", "in_bytes_per_second", byteRate, "optional"),
   bytesOut: numberColumn("Bytes out", "out_bytes_per_second", byteRate, "optional"),
   errors: numberColumn("Errors", "errors_per_second", rate, "optional"),
-  stored: numberColumn("Stored", "stored_bytes", bytes),
+  stored: {
+    ...numberColumn("Stored", "stored_bytes", bytes),
+    cell: (it) => [
+      bytes(it.stored_bytes),
+      it.is_tiered && h("small.muted", {}, `${bytes(it.remote_bytes)} remote`),
+    ],
+  },
 };
 
 /** @type {Page} */
@@ -73,6 +80,7 @@ export const topicsPage = () => () => {
   );
   return [
     pageHeader("Topics", topics.data && plural(topics.data.total, "topic"), create),
+    partialNotice(topics.data, "the rates and sizes may be too low"),
     h("section.card", {}, tools, body),
   ];
 };
@@ -97,12 +105,12 @@ function configsOf(fields) {
 
 /** Throws the error with the form's labels in place of the API's names. @param {unknown} error */
 function throwWithLabels(error) {
-  const { status, message } = toApiError(error);
+  const { message } = toApiError(error);
   const labelled = RETENTIONS.reduce(
     (text, { key, label }) => text.replace(new RegExp(`(^|configuration )${key}:`), `${label}:`),
     message.replace(/^field (\w+)/, (_, name) => words(name)),
   );
-  throw new ApiError(status, labelled);
+  throw Object.assign(toApiError(error), { message: labelled });
 }
 
 function openCreate() {
