@@ -263,7 +263,7 @@ impl Shard {
             TxnCoordinator => coordinators.transactions.on_slice_read(token, parts, turn),
             ShareCoordinator => coordinators.shares.on_slice_read(token, parts, turn),
             SharePartitions => shares.on_records_read(token, parts, waits, &self.replicas, turn),
-            DeadLetters => shares.on_dlq_source_read(token, parts, turn),
+            DeadLetters => shares.on_dlq_source_read(token, parts, &self.replicas, turn),
             TxnMarker | TxnVerification | Lag | Balancer | Tier | Peer => {
                 unreachable!("{:?} reads nothing", token.owner())
             }

@@ -6,21 +6,23 @@
 use std::collections::BTreeMap;
 
 use crate::message::{
-    DeadLetterBatch, DeadLetterRecord, FetchedPart, Message, Results, ShareMessage,
+    AcquireError, DeadLetterBatch, DeadLetterRecord, FetchedPart, Message, Results, ShareMessage,
 };
+use crate::partitions::ReplicaManager;
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::SHARE_READ_BYTES;
 use thalweg_base::{Span, Ticks};
-use thalweg_log::Offset;
+use thalweg_log::{LogError, Offset};
 use thalweg_shares::{ArchivingRange, ShareResponse};
-use thalweg_wire::batch::records;
+use thalweg_wire::batch::{BatchError, records};
 
 use super::{Key, SharePartitionManager};
 
 /// The maximum number of dead letters per batch.
 const LETTERS_MAX: i64 = 500;
-/// The size of copied keys and values at which a batch is closed.
+/// The size of copied keys and values at which a batch is closed. The limit of the dead-letter
+/// topic may shorten it further.
 const COPIED_BYTES: usize = 256 << 10;
 /// The decompression limit per source batch. Records beyond it are reported without a copy.
 const UNPACKED_BYTES: usize = 16 << 20;
@@ -70,29 +72,37 @@ impl SharePartitionManager {
         turn.read_log(token, key.1, Offset(range.first), SHARE_READ_BYTES);
     }
 
-    /// Sends dead letters once the original records are read.
+    /// Sends dead letters once the original records are read. Only a record that no longer exists
+    /// is reported without its copy.
     pub fn on_dlq_source_read(
         &mut self,
         token: Token,
         parts: Results<FetchedPart>,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         let Some(key) = self.dlq_writes.get(&token).cloned() else {
             return;
         };
-        let in_flight = self.partitions.get_mut(&key).map(|state| &mut state.dlq);
-        let in_flight = in_flight.and_then(|dlq| dlq.in_flight.as_mut());
-        let Some((_, range)) = in_flight.filter(|(sent, _)| *sent == token) else {
+        let Some(range) = self.range_in_flight(token) else {
             self.dlq_writes.remove(&token);
             return;
         };
-        let fetched = parts.iter().find_map(|(_, result)| result.as_ref().ok());
-        if fetched.is_some_and(|it| it.is_remote && it.batches.is_empty()) {
-            self.dlq_writes.remove(&token);
-            return self.retry_dead_letters(&key, LOADING_BACKOFF, turn);
+        let read = parts.into_iter().next().map(|(_, result)| result);
+        let read = read.unwrap_or(Err(LogError::UnknownPartition));
+        let error = match copies_in(read, range) {
+            Ok(copies) => return self.send_dead_letters(&key, token, &copies, turn),
+            Err(error) => error,
+        };
+        self.dlq_writes.remove(&token);
+        match error {
+            // The next leader writes the dead letters.
+            LogError::NotLeader | LogError::UnknownPartition => {
+                self.resume(&key, Err(AcquireError::Log(error)), replicas, turn);
+            }
+            LogError::Remote => self.retry_dead_letters(&key, LOADING_BACKOFF, turn),
+            _ => self.retry_dead_letters(&key, RETRY_BACKOFF, turn),
         }
-        let copies = fetched.map_or_else(BTreeMap::new, |it| copies_of(it, range));
-        self.send_dead_letters(&key, token, &copies, turn);
     }
 
     fn send_dead_letters(
@@ -128,6 +138,19 @@ impl SharePartitionManager {
         );
     }
 
+    /// Ends the write in flight at offset `last`. The later records go into the next batch.
+    pub fn shorten_dead_letters(&mut self, token: Token, last: i64) {
+        if let Some(range) = self.range_in_flight(token) {
+            range.last = range.last.min(last);
+        }
+    }
+
+    fn range_in_flight(&mut self, token: Token) -> Option<&mut ArchivingRange> {
+        let state = self.partitions.get_mut(self.dlq_writes.get(&token)?)?;
+        let (sent, range) = state.dlq.in_flight.as_mut()?;
+        (*sent == token).then_some(range)
+    }
+
     /// Archives the records after a dead-letter write, or schedules a retry.
     pub fn on_dlq_written(&mut self, token: Token, response: &ShareResponse, turn: &mut Turn) {
         let Some(key) = self.dlq_writes.remove(&token) else {
@@ -159,16 +182,52 @@ impl SharePartitionManager {
     }
 }
 
+/// Returns the copies that a read has found, shortening `range` to what it covers.
+///
+/// # Errors
+/// The records exist, but cannot be read now.
+fn copies_in(
+    read: Result<FetchedPart, LogError>,
+    range: &mut ArchivingRange,
+) -> Result<BTreeMap<i64, Copied>, LogError> {
+    match read {
+        Ok(fetched) if fetched.batches.is_empty() && fetched.is_remote => Err(LogError::Remote),
+        // A new leader's high watermark may be behind records that were delivered.
+        Ok(fetched) if fetched.batches.is_empty() && fetched.plan.until.0 <= range.first => {
+            Err(LogError::EndNotKnown)
+        }
+        Ok(fetched) => Ok(copies_of(&fetched, range)),
+        Err(
+            LogError::OffsetOutOfRange { start: next, .. }
+            | LogError::RemoteMissing { end: next, .. },
+        ) if next.0 > range.first => {
+            range.last = range.last.min(next.0 - 1);
+            Ok(BTreeMap::new())
+        }
+        Err(error) => Err(error),
+    }
+}
+
 /// Returns the keys and values in `range` by offset, shortening `range` to fit one batch.
 fn copies_of(fetched: &FetchedPart, range: &mut ArchivingRange) -> BTreeMap<i64, Copied> {
     let mut copies = BTreeMap::new();
     let mut bytes = 0;
+    let warn = |error: &BatchError| {
+        thalweg_base::warn!(
+            ?error,
+            "dead letters lack their copies: the batch cannot be read"
+        );
+    };
+    range.last = range.last.min(fetched.plan.until.0 - 1).max(range.first);
     for batch in &fetched.batches {
-        let Ok(found) = records(&batch.payload, UNPACKED_BYTES) else {
+        let Ok(found) = records(&batch.payload, UNPACKED_BYTES).inspect_err(warn) else {
             continue;
         };
-        for record in found.map_while(Result::ok) {
-            if !(range.first..=range.last).contains(&record.offset) {
+        for record in found.map_while(|it| it.inspect_err(warn).ok()) {
+            if record.offset > range.last {
+                return copies;
+            }
+            if record.offset < range.first {
                 continue;
             }
             if bytes >= COPIED_BYTES {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::api::calls::Proposer;
 use crate::machine::Shard;
-use crate::message::{DeadLetterBatch, Message, PartIndex};
+use crate::message::{DeadLetterBatch, DeadLetterRecord, Message, PartIndex};
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
 use crate::view::BrokerView;
@@ -31,7 +31,7 @@ const CONFIGS: &[(&str, &str)] = &[
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// The minimum interval between warnings about one group's dropped dead letters.
+/// The minimum interval between warnings about one group's dead letters.
 const WARNING_INTERVAL: Span = Span::seconds(60);
 
 /// The dead-letter partition and its maximum batch size.
@@ -56,7 +56,7 @@ impl Shard {
     pub(crate) fn write_dead_letters(&mut self, token: Token, letters: &DeadLetterBatch) {
         let result = match dlq_target(&self.view(), letters) {
             Ok(target) => {
-                let batch = dlq_batch(&self.view(), letters, target.bytes_max);
+                let batch = self.build_dlq_batch(token, letters, target.bytes_max);
                 return self.send_dlq_batch(token, &target, batch);
             }
             Err(DlqError::TopicToCreate) => {
@@ -70,11 +70,45 @@ impl Shard {
             }
             Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
             Err(DlqError::Permanent(reason)) => {
-                self.warn_dropped(&letters.group, &reason);
+                self.warn_of_letters(&letters.group, &format!("are dropped: {reason}"));
                 Ok(())
             }
         };
         self.on_share_response((token, PartIndex(0)), ShareResponse::Done(result));
+    }
+
+    /// Builds a batch of as many letters as fit in `bytes_max`, and leaves the others to the next
+    /// write. A letter that does not fit alone is written without its copy.
+    fn build_dlq_batch(
+        &mut self,
+        token: Token,
+        letters: &DeadLetterBatch,
+        bytes_max: usize,
+    ) -> Bytes {
+        let image = self.metadata.image();
+        let source = image.and_then(|it| it.topic_by_id(letters.from.0));
+        let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
+        let now = self.turn.now.wall.0;
+        let build = |part: &[DeadLetterRecord]| batch_within(letters, part, source, now, bytes_max);
+        let (batch, count) = build(&letters.all);
+        let last = letters.all[count.max(1) - 1].offset;
+        let batch = match count {
+            _ if count == letters.all.len() => batch,
+            0 => {
+                let (offset, key, value) = (last, None, None);
+                let (batch, _) = build(&[DeadLetterRecord { offset, key, value }]);
+                let what = format!(
+                    "lack the keys and values of records that are too large for topic {}, such as \
+                     offset {last} of {source}-{}: raise its max.message.bytes",
+                    letters.topic, letters.from.1
+                );
+                self.warn_of_letters(&letters.group, &what);
+                batch
+            }
+            _ => build(&letters.all[..count]).0,
+        };
+        self.share_partitions.shorten_dead_letters(token, last);
+        batch.build()
     }
 
     /// Sends the batch to the leader of the dead-letter partition, on this node or another.
@@ -116,12 +150,12 @@ impl Shard {
         self.on_share_response((token, PartIndex(0)), ShareResponse::Done(result));
     }
 
-    fn warn_dropped(&mut self, group: &Arc<str>, reason: &str) {
+    fn warn_of_letters(&mut self, group: &Arc<str>, what: &str) {
         let warnings = &mut self.requests.dead_letter_warnings;
         let throttle = warnings.entry(group.clone()).or_default();
         if throttle.allow(self.turn.now.ticks, WARNING_INTERVAL) {
             let group = Quoted(group);
-            thalweg_base::warn!("dead letters of share group {group} are dropped: {reason}");
+            thalweg_base::warn!("dead letters of share group {group} {what}");
         }
     }
 }
@@ -164,21 +198,6 @@ fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTar
     })
 }
 
-/// Builds the dead-letter batch, omitting the original keys and values if it would be too
-/// large.
-fn dlq_batch(view: &BrokerView<'_>, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
-    let image = view.metadata.image();
-    let source = image.and_then(|it| it.topic_by_id(letters.from.0));
-    let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
-    let now = view.now.wall.0;
-    let whole = batch_of(letters, source, now, true);
-    if whole.len() > bytes_max {
-        batch_of(letters, source, now, false)
-    } else {
-        whole
-    }
-}
-
 /// Returns true if a retry would fail too: the topic is compacted or the batch is too large.
 fn is_permanent(error: LogError) -> bool {
     matches!(
@@ -190,7 +209,15 @@ fn is_permanent(error: LogError) -> bool {
     )
 }
 
-fn batch_of(letters: &DeadLetterBatch, source: &str, now: i64, copies: bool) -> Bytes {
+/// Adds `part` of the letters to a batch, up to and including the first that exceeds `bytes_max`.
+/// Returns the batch, and the number of letters that fit.
+fn batch_within(
+    letters: &DeadLetterBatch,
+    part: &[DeadLetterRecord],
+    source: &str,
+    now: i64,
+    bytes_max: usize,
+) -> (BatchBuilder, usize) {
     let cause = match letters.cause {
         Cause::Rejected => "Offset rejected by client.",
         Cause::Exhausted => "Offset delivery count exceeded the threshold.",
@@ -198,7 +225,7 @@ fn batch_of(letters: &DeadLetterBatch, source: &str, now: i64, copies: bool) -> 
     let partition = letters.from.1.to_string();
     let deliveries = letters.deliveries.to_string();
     let mut builder = BatchBuilder::new();
-    for letter in &letters.all {
+    for (index, letter) in part.iter().enumerate() {
         let offset = letter.offset.to_string();
         let headers = [
             ("__dlq.errors.topic", source),
@@ -210,10 +237,13 @@ fn batch_of(letters: &DeadLetterBatch, source: &str, now: i64, copies: bool) -> 
         ];
         builder.push(NewRecord {
             timestamp: now,
-            key: letter.key.as_deref().filter(|_| copies),
-            value: letter.value.as_deref().filter(|_| copies),
+            key: letter.key.as_deref(),
+            value: letter.value.as_deref(),
             headers: &headers.map(|(name, value)| (name, Some(value.as_bytes()))),
         });
+        if builder.size() > bytes_max {
+            return (builder, index);
+        }
     }
-    builder.build()
+    (builder, part.len())
 }

@@ -3,6 +3,7 @@
 use super::configs::{BROKER, SET};
 use super::shares::{Member, REJECT, RELEASE, one, produce, start};
 use super::*;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 const GROUP: i8 = 32;
 const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
@@ -43,7 +44,9 @@ fn headers_of(offset: i64, deliveries: i16, why: &str) -> Vec<(String, String)> 
 /// Returns all records in `dlq.g`.
 fn letters(broker: &mut Broker) -> Vec<DeadLetter> {
     let socket = broker.connect();
-    let response = broker.call(socket, &fetch_of(&[("dlq.g", 0, 0)], 0, 0), 11);
+    let mut request = fetch_of(&[("dlq.g", 0, 0)], 0, 0).with_max_bytes(4 << 20);
+    request.topics[0].partitions[0].partition_max_bytes = 4 << 20;
+    let response = broker.call(socket, &request, 11);
     let part = &response.responses[0].partitions[0];
     let mut rest = part.records.clone().unwrap_or_default();
     let mut letters = Vec::new();
@@ -158,4 +161,71 @@ fn an_unusable_dead_letter_topic_gets_no_records_and_does_not_block_the_group() 
         }
         assert_eq!(broker.start_and_lag(), (1, 0), "{topic}");
     }
+}
+
+/// Rejects records of these sizes at once, and returns the size of each dead letter's value. Each
+/// record must get one letter, in order.
+fn copied_sizes(sizes: &[usize], limit: &str, before_rejection: fn(&mut Broker)) -> Vec<usize> {
+    let (mut broker, mut a) = start(2);
+    let configs = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("max.message.bytes", limit),
+    ];
+    broker.create_topic_with("dlq.g", 1, &configs);
+    set(&mut broker, "errors.deadletterqueue.topic.name", "dlq.g");
+    set(
+        &mut broker,
+        "errors.deadletterqueue.copy.record.enable",
+        "true",
+    );
+    let values = Vec::from_iter(sizes.iter().map(|size| "v".repeat(*size)));
+    produce(
+        &mut broker,
+        &Vec::from_iter(values.iter().map(String::as_str)),
+    );
+    let mut acquired = 0;
+    for _ in 0..3 {
+        acquired += a.values(&mut broker, &[]).len();
+    }
+    assert_eq!(acquired, sizes.len());
+    before_rejection(&mut broker);
+
+    let last = sizes.len() as i64 - 1;
+    assert_eq!(a.acknowledge(&mut broker, &[(0, last, REJECT)]), 0);
+    broker.advance(Span::seconds(3));
+
+    assert_eq!(broker.start_and_lag(), (last + 1, 0));
+    let (values, headers): (Vec<_>, Vec<_>) = letters(&mut broker).into_iter().unzip();
+    assert_eq!(headers, Vec::from_iter((0..=last).map(rejected)));
+    Vec::from_iter(values.iter().map(|it| it.as_ref().map_or(0, Vec::len)))
+}
+
+#[test]
+fn dead_letters_that_are_too_large_for_one_batch_keep_their_values() {
+    let sizes = [&[10_000; 20][..], &[900_000]].concat();
+
+    assert_eq!(copied_sizes(&sizes, "1048588", |_| {}), sizes);
+    assert_eq!(copied_sizes(&[1; 50], "1000", |_| {}), [1; 50]);
+}
+
+#[test]
+fn only_a_dead_letter_that_is_too_large_alone_lacks_its_value() {
+    let copied = copied_sizes(&[900, 900, 900, 5_000, 5_000, 900], "2500", |_| {});
+
+    assert_eq!(copied, [900, 900, 900, 0, 0, 900]);
+}
+
+#[test]
+fn the_dead_letters_after_a_deleted_record_keep_their_values() {
+    let copied = copied_sizes(&[5, 6, 7], "1048588", |broker| {
+        let partition = DeleteRecordsPartition::default().with_offset(1);
+        let topic = DeleteRecordsTopic::default().with_name(name("t"));
+        let request = DeleteRecordsRequest::default().with_timeout_ms(30_000);
+        let request = request.with_topics(vec![topic.with_partitions(vec![partition])]);
+        let socket = broker.connect();
+        let response = broker.call(socket, &request, 2);
+        assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
+    });
+
+    assert_eq!(copied, [0, 6, 7]);
 }
