@@ -240,6 +240,12 @@ impl Inbound {
         })
     }
 
+    /// Returns the API key of the next frame, if it has arrived.
+    #[inline]
+    pub fn next_api_key(&self) -> Option<i16> {
+        api_key(&self.block.as_ref()?.filled_bytes()[self.start..])
+    }
+
     /// Returns whether all received bytes have been consumed.
     #[inline]
     pub fn is_read(&self) -> bool {
@@ -279,10 +285,7 @@ impl Inbound {
     /// limit, which also applies until the API key has arrived.
     #[inline]
     fn max_of(&self, waiting: &[u8]) -> ByteCount {
-        let rest = waiting.get(PREFIX..);
-        let key = rest.and_then(|rest| rest.first_chunk());
-        let key = key.map(|bytes| i16::from_be_bytes(*bytes));
-        if key.is_none_or(|key| key == PRODUCE) {
+        if api_key(waiting).is_none_or(|key| key == PRODUCE) {
             self.max
         } else {
             self.other_max
@@ -320,6 +323,12 @@ impl Inbound {
         let min = FRAME_BUFFER_CLASSES[0].as_usize();
         self.typical = bytes.max(kept).clamp(min, TYPICAL_MAX);
     }
+}
+
+/// Returns the API key of the frame that starts with `waiting`, if it has arrived.
+#[inline]
+fn api_key(waiting: &[u8]) -> Option<i16> {
+    Some(i16::from_be_bytes(*waiting.get(PREFIX..)?.first_chunk()?))
 }
 
 #[inline]

@@ -15,6 +15,7 @@ use thalweg_base::{ByteCount, Ticks};
 use thalweg_framing::{NextFrame, ReceiveBuffer};
 use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, ConnectionId};
+use thalweg_wire::ApiKey;
 
 use super::Clients;
 
@@ -31,7 +32,8 @@ enum Decode {
     Now,
     /// The connection's budget for this turn is used up.
     NextTurn,
-    /// Back-pressure: too much is in flight. A reply or a completed send resumes it.
+    /// Too much is in flight, or the frame must wait for the earlier ones. A reply or a completed
+    /// send resumes it.
     Blocked,
 }
 
@@ -313,9 +315,30 @@ fn may_decode(connection: &mut OpenConnection, turn: u64, busy: bool) -> Decode 
     if over || full || busy {
         return Decode::Blocked;
     }
+    if connection.slots.len() > 0 && connection.inbound.next_api_key().is_some_and(reads_offsets) {
+        return Decode::Blocked;
+    }
     let spent = connection.turn_requests >= REQUESTS_PER_TURN_MAX
         || connection.turn_bytes >= REQUEST_BYTES_PER_TURN_MAX.as_usize();
     if spent { Decode::NextTurn } else { Decode::Now }
+}
+
+/// Returns true for a request that must not start before the earlier ones of its connection are
+/// answered, because its response would have older offsets than theirs.
+///
+/// Kafka handles one request of a connection at a time, and clients rely on it. The Java consumer
+/// takes its high watermark from the last response. After an older one from a ListOffsets behind a
+/// waiting fetch, its lag is negative, and Kafka Streams stops processing the task.
+#[inline]
+fn reads_offsets(key: i16) -> bool {
+    const KEYS: [i16; 5] = [
+        ApiKey::ListOffsets as i16,
+        ApiKey::OffsetFetch as i16,
+        ApiKey::OffsetForLeaderEpoch as i16,
+        ApiKey::DescribeProducers as i16,
+        ApiKey::DescribeShareGroupOffsets as i16,
+    ];
+    KEYS.contains(&key)
 }
 
 /// Describes an invalid length prefix, recognizing HTTP and TLS clients.

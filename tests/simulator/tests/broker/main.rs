@@ -34,6 +34,7 @@ mod migration;
 mod mirror_append;
 mod mirror_state;
 mod operators;
+mod pipelining;
 mod produce;
 mod records;
 mod relaxed;
