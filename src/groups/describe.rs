@@ -53,7 +53,7 @@ impl Group {
             member: id.clone(),
             profile: member.profile.clone(),
             epoch: member.current.epoch,
-            assigned: cx.topics.named(&member.current.assigned),
+            assigned: cx.topics.named(&member.current.owned_partitions()),
             target: cx.topics.named(&member.target),
         });
         Ok(DescribedConsumers {

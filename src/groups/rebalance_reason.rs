@@ -22,6 +22,8 @@ pub enum Cause {
     RebalanceTimeout,
     /// A subscribed topic was created, deleted or given more partitions.
     TopicsChanged,
+    /// The members of a consumer group prefer another assignor, or the default has changed.
+    AssignorChanged,
     /// `group.streams.num.standby.replicas` changed.
     ConfigChanged,
     /// The last member using the consumer protocol left.
@@ -40,6 +42,7 @@ impl Cause {
             Self::SessionTimeout => "sent no heartbeat for longer than its session timeout",
             Self::RebalanceTimeout => "did not follow a rebalance in time",
             Self::TopicsChanged => "topics that the group reads have changed",
+            Self::AssignorChanged => "the group has another assignor",
             Self::ConfigChanged => "there are to be more or fewer standby tasks",
             Self::Downgrade => "all members speak the classic protocol now",
             Self::TooManyMembers => "there were more members than group.max.size allows",
@@ -146,6 +149,7 @@ impl fmt::Display for Rebalanced {
         )?;
         match cause {
             Cause::TopicsChanged
+            | Cause::AssignorChanged
             | Cause::ConfigChanged
             | Cause::Downgrade
             | Cause::TooManyMembers => write!(out, "{}", cause.description())?,

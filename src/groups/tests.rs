@@ -5,6 +5,7 @@ mod any_order;
 mod claims;
 mod consumer;
 mod consumer_any_order;
+mod consumer_changes;
 mod invariants;
 mod offsets;
 mod rebalance;
@@ -261,9 +262,13 @@ impl World {
 
     /// Returns a new coordinator that has replayed the durable log.
     fn restart(self) -> Self {
+        self.restart_with(GroupConfig::default())
+    }
+
+    fn restart_with(self, config: GroupConfig) -> Self {
         let mut next = Self::with(|_| {});
         // Use a new seed, so that member ids do not repeat.
-        next.groups = Groups::new(GroupConfig::default(), Random::with_seed(8 + self.next));
+        next.groups = Groups::new(config, Random::with_seed(8 + self.next));
         next.now = self.now;
         next.groups.topics = self.groups.topics;
         next.groups.open(PARTITION);

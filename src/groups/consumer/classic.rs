@@ -9,6 +9,7 @@ use super::classic_codec::{Subscription, write_assignment};
 use super::convert::profile_of;
 use super::group::ConsumerGroup;
 use super::member::{Classic, Member};
+use crate::config::Migration;
 use crate::context::Context;
 use crate::error::GroupError;
 use crate::group::CONSUMER;
@@ -16,7 +17,6 @@ use crate::member::Member as ClassicMember;
 use crate::member_timers::RebalanceStep;
 use crate::modern::ModernGroup;
 use crate::modern::assignment::MemberState;
-use crate::modern::members::GroupMember;
 use crate::rebalance_reason::Cause;
 use crate::request::{JoinRequest, Joined, Leaver, MemberId, MemberRef, SyncRequest, Synced};
 use crate::topics::{Partitions, Topics, each_partition};
@@ -28,6 +28,10 @@ impl ConsumerGroup {
         request: &JoinRequest,
         cx: &mut Context<'_>,
     ) -> Result<Joined, GroupError> {
+        // Without a migration in either direction, the group would stay mixed for ever.
+        if cx.config.consumer.migration == Migration::Disabled {
+            return Err(GroupError::InconsistentProtocol);
+        }
         self.check_capacity(&request.member, cx)?;
         let subscription = self.subscription_of(request)?;
         let instance = request.instance.as_ref();
@@ -162,7 +166,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Handles LeaveGroup from members or an admin client.
+    /// Handles LeaveGroup from a classic member, or from an admin client for members of either
+    /// protocol.
     pub fn leave(
         &mut self,
         leavers: &[Leaver],
@@ -187,14 +192,14 @@ impl ConsumerGroup {
             None => Some(&leaver.member),
         };
         let id = id.ok_or(GroupError::UnknownMember)?;
-        // An admin client can remove a static member of either protocol by instance id alone.
+        // An admin client can remove a static member by its instance id alone.
         if leaver.instance.is_some() && leaver.member.is_empty() {
             return Ok(id.clone());
         }
         if *id != leaver.member {
             return Err(GroupError::FencedInstance);
         }
-        let member = self.members.get(id).filter(|member| member.is_classic());
+        let member = self.members.get(id);
         member.map(|_| id.clone()).ok_or(GroupError::UnknownMember)
     }
 }

@@ -71,6 +71,15 @@ impl Current {
     pub(crate) fn owned(&self) -> impl Iterator<Item = (Uuid, i32)> + '_ {
         each_partition(&self.assigned).chain(each_partition(&self.revoking))
     }
+
+    /// Returns the partitions of `owned` by topic.
+    pub(crate) fn owned_partitions(&self) -> Partitions {
+        let mut owned = self.assigned.clone();
+        for (topic, numbers) in &self.revoking {
+            owned.entry(*topic).or_default().extend(numbers);
+        }
+        owned
+    }
 }
 
 /// A consumer group member: its metadata, current assignment and target assignment.

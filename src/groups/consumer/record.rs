@@ -21,7 +21,7 @@ pub enum ConsumerRecord {
     Pattern(Arc<str>, Option<BTreeSet<Arc<str>>>),
 }
 
-/// The group epoch, and a hash of the subscribed topics' metadata at that epoch.
+/// The group epoch, and a hash of the subscribed topics' metadata and the assignor at that epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupEpoch {
     pub epoch: i32,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::assign::Subscriber;
+use super::assign::{Assignor, Subscriber};
 use super::group::ConsumerGroup;
 use super::invariants::assert_targets;
 use super::member::Profile;
@@ -48,6 +48,7 @@ impl ConsumerGroup {
         let before = before.unwrap_or_default();
         let pattern = profile.pattern.clone();
         let has_changed = before.topics != profile.topics || before.pattern != pattern;
+        let has_changed_vote = before.assignor != profile.assignor;
         if is_new || *before != profile {
             self.record(ConsumerRecord::Member(id.clone(), Some(Arc::new(profile))));
         }
@@ -59,15 +60,17 @@ impl ConsumerGroup {
         if has_changed {
             self.drop_unused_patterns();
         }
-        let has_changed_topics = self.refresh_topics(cx.topics, visible);
+        let has_new_metadata = self.refresh_topics(cx.topics, visible);
         let cause = match () {
             // A new member without subscriptions does not affect the assignment.
-            () if is_new && (has_changed || self.epoch.epoch == 0) => Cause::Joined,
-            () if has_changed => Cause::SubscriptionChanged,
-            () if has_changed_topics => Cause::TopicsChanged,
-            () => return,
+            () if is_new && (has_changed || self.epoch.epoch == 0) => Some(Cause::Joined),
+            () if has_changed => Some(Cause::SubscriptionChanged),
+            () if has_new_metadata || has_changed_vote => self.changed_input(cx),
+            () => None,
         };
-        self.bump_epoch(self.members.identity(id), cause, cx);
+        if let Some(cause) = cause {
+            self.bump_epoch(self.members.identity(id), cause, cx);
+        }
     }
 
     pub fn drop_unused_patterns(&mut self) {
@@ -85,8 +88,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Resolves the regexes again after a metadata change. Returns true if subscribed topics
-    /// changed.
+    /// Resolves the regexes again after a metadata change. Returns true if there was one, or
+    /// if the group has just been loaded.
     fn refresh_topics(&mut self, topics: &Topics, visible: &TopicFilter) -> bool {
         let version = topics.version();
         if std::mem::replace(&mut self.topics_version, version) == version {
@@ -100,23 +103,40 @@ impl ConsumerGroup {
                 self.record(ConsumerRecord::Pattern(pattern, Some(found)));
             }
         }
-        self.checksum(topics) != self.epoch.topics
+        true
+    }
+
+    /// Returns which input of the assignment, other than the members' subscriptions, has changed
+    /// since the group epoch was bumped. The assignor also changes with the broker's default.
+    fn changed_input(&self, cx: &Context<'_>) -> Option<Cause> {
+        let is_of_epoch = |assignor| self.checksum(cx.topics, assignor) == self.epoch.topics;
+        match () {
+            () if is_of_epoch(self.assignor(cx.config.consumer.assignor())) => None,
+            () if Assignor::ALL.into_iter().any(is_of_epoch) => Some(Cause::AssignorChanged),
+            () => Some(Cause::TopicsChanged),
+        }
     }
 
     /// Bumps the group epoch, which triggers a new target assignment.
     pub fn bump_epoch(&mut self, member: MemberIdentity, cause: Cause, cx: &mut Context<'_>) {
+        let assignor = self.assignor(cx.config.consumer.assignor());
         let next = GroupEpoch {
             epoch: self.epoch.epoch.saturating_add(1),
-            topics: self.checksum(cx.topics),
+            topics: self.checksum(cx.topics, assignor),
         };
         self.record(ConsumerRecord::Group(Some(next)));
         RebalanceReason::add(&mut self.reason, member, cause, cx.now.ticks);
     }
 
-    /// Hashes the ids and partition counts of the subscribed topics.
-    fn checksum(&self, topics: &Topics) -> i64 {
+    /// Hashes the ids and partition counts of the subscribed topics, and the assignor.
+    fn checksum(&self, topics: &Topics, assignor: Assignor) -> i64 {
         let found = self.patterns.values().flatten();
-        topics.checksum(self.subscriber_counts.keys().chain(found))
+        let of_topics = topics.checksum(self.subscriber_counts.keys().chain(found));
+        // The checksum is stored, so each assignor must keep its value.
+        match assignor {
+            Assignor::Uniform => of_topics,
+            Assignor::Range => !of_topics,
+        }
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the target epoch.

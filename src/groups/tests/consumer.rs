@@ -37,7 +37,7 @@ pub fn heartbeat(member: &str, epoch: i32, owned: &[i32]) -> ConsumerHeartbeat {
     }
 }
 
-fn away(member: &str, instance: &str) -> ConsumerHeartbeat {
+pub fn away(member: &str, instance: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         epoch: -2,
         instance: Some(instance.into()),
@@ -46,7 +46,7 @@ fn away(member: &str, instance: &str) -> ConsumerHeartbeat {
 }
 
 impl World {
-    fn send_heartbeat(
+    pub fn send_heartbeat(
         &mut self,
         request: ConsumerHeartbeat,
     ) -> Result<HeartbeatResult, GroupError> {
@@ -57,7 +57,7 @@ impl World {
     }
 
     /// Sends a full heartbeat and returns the member's epoch and assigned partitions.
-    fn reconcile(&mut self, member: &str, epoch: i32, owned: &[i32]) -> (i32, Vec<i32>) {
+    pub fn reconcile(&mut self, member: &str, epoch: i32, owned: &[i32]) -> (i32, Vec<i32>) {
         let result = self
             .send_heartbeat(heartbeat(member, epoch, owned))
             .expect("a member");
@@ -66,7 +66,7 @@ impl World {
         (result.epoch, numbers)
     }
 
-    fn consumers(&mut self) -> DescribedConsumers {
+    pub fn consumers(&mut self) -> DescribedConsumers {
         let request = GroupRequest::DescribeConsumers { group: "g".into() };
         match self.call(request) {
             GroupResponse::DescribedConsumers(Ok(described)) => described,

@@ -19,6 +19,8 @@ struct Client {
     /// Member epoch or generation.
     epoch: i32,
     owned: BTreeSet<i32>,
+    /// `group.remote.assignor`
+    assignor: Option<&'static str>,
     /// The token of the request in flight.
     in_flight: Option<u64>,
     next: Next,
@@ -46,7 +48,9 @@ impl Client {
     fn request(&self, partitions: u32) -> GroupRequest {
         if !self.is_classic {
             let owned: Vec<i32> = self.owned.iter().copied().collect();
-            return GroupRequest::Beat(Box::new(heartbeat(&self.id, self.epoch, &owned)));
+            let mut request = heartbeat(&self.id, self.epoch, &owned);
+            request.assignor = self.assignor.map(Arc::from);
+            return GroupRequest::Beat(Box::new(request));
         }
         match self.next {
             Next::Join => join(&self.id, None, &["range"]),
@@ -137,6 +141,11 @@ impl Walk {
             8 if random.below(4) == 0 => self.move_coordinator(),
             9 => self.advance(),
             10..20 => self.world.flush(),
+            20 => {
+                if let Some(client) = self.any(random).and_then(|it| self.clients.get_mut(&it)) {
+                    client.assignor = Some(["uniform", "range"][random.below(2) as usize]);
+                }
+            }
             _ => {
                 if let Some(name) = self.any(random) {
                     self.act(name);
@@ -166,7 +175,7 @@ impl Walk {
         self.clients.insert(self.names, client);
     }
 
-    /// Removes a random client, which either leaves the group or crashes.
+    /// Removes a random client, which leaves the group, is removed by an admin client, or crashes.
     fn remove_client(&mut self, random: &mut Random, leaves: bool) {
         let removed = self.any(random).and_then(|name| self.clients.remove(&name));
         let Some(removed) = removed.filter(|removed| leaves && !removed.id.is_empty()) else {
@@ -174,11 +183,12 @@ impl Walk {
         };
         let mut leave_for_good = heartbeat(&removed.id, 0, &[]);
         leave_for_good.epoch = -1;
-        self.world.send(if removed.is_classic {
-            leave(&removed.id, None)
-        } else {
-            GroupRequest::Beat(Box::new(leave_for_good))
-        });
+        self.world
+            .send(if removed.is_classic || random.below(2) == 0 {
+                leave(&removed.id, None)
+            } else {
+                GroupRequest::Beat(Box::new(leave_for_good))
+            });
     }
 
     fn act(&mut self, name: u32) {
