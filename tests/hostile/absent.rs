@@ -20,7 +20,7 @@ const CLIENTS: usize = 20;
 /// The number of bytes that each stalled client sends of a larger request.
 const SENT: usize = 4 << 20;
 
-/// Returns a client that has completed a request, so the handshake timeout no longer applies.
+/// Returns a client that has completed a request, so that further bytes count as activity.
 fn established(harness: &Harness) -> Client {
     let mut client = harness.connect();
     client.try_metadata().expect("an answer");

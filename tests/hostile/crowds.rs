@@ -102,11 +102,12 @@ fn connections_that_use_up_all_descriptors_leave_the_journals_enough() {
 }
 
 #[test]
-fn a_silent_connection_is_closed_after_the_handshake_timeout() {
-    let harness = Harness::start("hostile-silent");
+fn a_silent_connection_is_closed_after_the_idle_timeout() {
+    let idle = ["--override", "connections.max.idle.ms=5000"];
+    let harness = Harness::start_with("hostile-silent", &idle);
     let started = Instant::now();
     let mut silent: Vec<Client> = (0..200).map(|_| harness.connect()).collect();
-    // A partial request does not complete the handshake either.
+    // A partial first request does not restart the timeout.
     silent
         .iter_mut()
         .step_by(2)
@@ -117,7 +118,7 @@ fn a_silent_connection_is_closed_after_the_handshake_timeout() {
     }
 
     let took = started.elapsed();
-    assert!(took > Duration::from_secs(9), "closed too soon: {took:?}");
+    assert!(took > Duration::from_secs(4), "closed too soon: {took:?}");
     drop(silent);
     harness.finish(32 * MIB);
 }
@@ -309,7 +310,6 @@ fn unfinished_large_requests_do_not_block_other_clients() {
     let mut greedy: Vec<Client> = (0..CLIENTS).map(|_| harness.connect()).collect();
     for client in &mut greedy {
         let wait = Some(Duration::from_millis(200));
-        // Complete one request, so that the handshake timeout no longer applies.
         client.try_metadata().expect("an answer");
         client.stream.set_write_timeout(wait).expect("it is open");
         client.send_raw(&large_head());

@@ -357,7 +357,7 @@ impl Connections {
             Timeout::Idle | Timeout::HalfClosed | Timeout::Linger | Timeout::ListenerClosed => {
                 thalweg_base::debug!(%peer, "closing the connection: {why}")
             }
-            Timeout::Handshake | Timeout::Login | Timeout::StalledSend => {
+            Timeout::Login | Timeout::StalledSend => {
                 thalweg_base::info!(%peer, "closing the connection: {why}");
             }
         }

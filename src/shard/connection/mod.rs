@@ -159,8 +159,6 @@ pub struct Lingering {
 /// The timeout that closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timeout {
-    /// No complete request has arrived since the client connected (`HANDSHAKE_WAIT`).
-    Handshake,
     /// The client has not completed TLS and SASL since it connected (`HANDSHAKE_WAIT`).
     Login,
     /// No request, and no reply outstanding (`connections.max.idle.ms`).
@@ -251,7 +249,7 @@ impl Connection {
         self
     }
 
-    /// Marks the connection as admitted, and starts the timeout for its first request.
+    /// Marks the connection as admitted, and starts the timeouts for its login and for idleness.
     pub fn admit(&mut self, quota: QuotaKey, now: Ticks) {
         self.quota = Some(quota);
         self.opened = now;
@@ -348,15 +346,15 @@ impl Connection {
                 _ => return Ok(now + HANDSHAKE_WAIT),
             },
             None => match self.last_active {
-                None => ((self.opened, HANDSHAKE_WAIT), Timeout::Handshake),
                 // A group request can wait for a long time, and the client may be gone.
                 Some(last) if self.in_flight() > 0 && self.eof => {
                     ((last, STALLED_SEND_WAIT), Timeout::HalfClosed)
                 }
                 // The client is waiting for the broker's reply.
                 Some(_) if self.in_flight() > 0 => return Ok(now + HANDSHAKE_WAIT),
-                Some(last) => match idle {
-                    Some(idle) => ((last, idle), Timeout::Idle),
+                // As in Kafka, a client may connect long before its first request.
+                last => match idle {
+                    Some(idle) => ((last.unwrap_or(self.opened), idle), Timeout::Idle),
                     None => return Ok(now + STALLED_SEND_WAIT),
                 },
             },
@@ -372,7 +370,6 @@ impl Connection {
 impl std::fmt::Display for Timeout {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Handshake => "no complete request since it connected",
             Self::Login => "it has not completed its login in time",
             Self::Idle => "idle",
             Self::StalledSend => "it does not read its replies",

@@ -1,24 +1,25 @@
 use super::*;
 use thalweg_admin::{BrokerConfig, BrokerKey};
 use thalweg_base::limits::{
-    HANDSHAKE_WAIT, IDLE_WAIT, LINGER_WAIT, REQUESTS_PER_CONNECTION_MAX, SHORT_MEMORY_WAIT,
-    STALLED_SEND_WAIT,
+    IDLE_WAIT, LINGER_WAIT, REQUESTS_PER_CONNECTION_MAX, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
 
 #[test]
-fn a_silent_connection_is_closed_after_the_handshake_timeout() {
+fn a_connection_without_a_request_is_served_until_the_idle_timeout() {
     let mut broker = Broker::start(1);
-    let (silent, half) = (broker.connect(), broker.connect());
+    let (silent, half, late) = (broker.connect(), broker.connect(), broker.connect());
     broker
         .world
         .send(half, Bytes::from_static(&[0, 0, 0, 50, 0]));
 
-    broker.advance(Span(HANDSHAKE_WAIT.0 - 1_000_000_000));
+    broker.advance(Span(IDLE_WAIT.0 - 1_000_000_000));
     assert!(broker.closed.is_empty());
+    broker.call(late, &ApiVersionsRequest::default(), 0);
     broker.advance(Span::seconds(2));
 
     assert!(broker.closed.contains(&silent));
     assert!(broker.closed.contains(&half));
+    assert!(!broker.closed.contains(&late));
 }
 
 #[test]
@@ -362,8 +363,10 @@ fn ten_thousand_idle_sockets_block_nobody_and_hold_no_request_memory() {
             0
         );
     }
-    broker.advance(Span(HANDSHAKE_WAIT.0 + 1_000_000_000));
-    assert_eq!(broker.closed.len(), 10_000);
+    // The connection that has produced was active a second later.
+    broker.advance(Span(IDLE_WAIT.0 - 500_000_000));
+    assert!(!broker.closed.contains(&honest));
+    assert!(broker.closed.len() >= 10_000);
 }
 
 #[test]
@@ -448,15 +451,15 @@ fn idle_for(change: fn(&mut ShardConfig), span: Span) -> (bool, bool) {
 }
 
 #[test]
-fn a_negative_idle_timeout_keeps_connections_open_after_their_first_request() {
+fn a_negative_idle_timeout_keeps_connections_open() {
     let never = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "-1");
     let min = |config: &mut ShardConfig| {
         with(config, "connections.max.idle.ms", "-9223372036854775808");
     };
     let days = Span::seconds(3 * 86_400);
 
-    assert_eq!(idle_for(never, days), (false, true));
-    assert_eq!(idle_for(min, days), (false, true));
+    assert_eq!(idle_for(never, days), (false, false));
+    assert_eq!(idle_for(min, days), (false, false));
     assert_eq!(idle_for(|_| {}, days), (true, true));
 }
 
@@ -469,9 +472,9 @@ fn short_and_long_idle_timeouts_are_both_enforced() {
     };
 
     assert_eq!(idle_for(soon, Span::millis(2_900)), (false, false));
-    assert_eq!(idle_for(soon, Span::millis(3_100)), (true, false));
-    assert_eq!(idle_for(min, Span::seconds(1)), (true, false));
-    assert_eq!(idle_for(longest, Span::seconds(86_400)), (false, true));
+    assert_eq!(idle_for(soon, Span::millis(3_100)), (true, true));
+    assert_eq!(idle_for(min, Span::seconds(1)), (true, true));
+    assert_eq!(idle_for(longest, Span::seconds(86_400)), (false, false));
 }
 
 #[test]
