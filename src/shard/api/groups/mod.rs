@@ -67,7 +67,8 @@ pub enum ReplyKind {
     ConsumerHeartbeat,
     DescribeConsumers(Described),
     StreamsHeartbeat,
-    DescribeStreams(Described),
+    /// StreamsGroupDescribe, and whether it asks for the descriptions of the topologies.
+    DescribeStreams(Described, bool),
     Leave(members::Leavers),
     Commit(offsets::CheckedTopics),
     CommitInTransaction(offsets::CheckedTopics),
@@ -182,8 +183,8 @@ impl Shard {
                 let mut responses = responses.map(|it| self.with_internal_topics(call.context, it));
                 streams_groups::heartbeat_reply(to, responses.next())
             }
-            ReplyKind::DescribeStreams(groups) => {
-                streams_groups::describe_reply(to, groups, responses)
+            ReplyKind::DescribeStreams(groups, with_description) => {
+                streams_groups::describe_reply(to, groups, with_description, responses)
             }
             ReplyKind::Leave(leavers) => members::leave_reply(to, leavers, responses.next()),
             ReplyKind::Commit(checked) => offsets::commit_reply(to, checked, responses.next()),

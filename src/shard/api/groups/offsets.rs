@@ -121,14 +121,13 @@ impl Shard {
             }
             shown.push((topic.name, partitions));
         }
-        let is_empty = keys.is_empty();
+        // The coordinator is asked even without a valid partition: the group's error comes first.
         let group = owned(&request.group_id.0);
         let routed = GroupRequest::DeleteOffsets {
             group,
             places: keys,
         };
-        let requests = if is_empty { Vec::new() } else { vec![routed] };
-        self.route_group_requests(context, ReplyKind::DeleteOffsets(shown), requests);
+        self.route_group_requests(context, ReplyKind::DeleteOffsets(shown), vec![routed]);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::api::calls::Proposer;
 use crate::api::fields::{Encoded, owned, text};
-use crate::api::topics::create_topics::{create_topic_command, partitions_of};
+use crate::api::topics::create_topics::create_topic_command;
 use crate::api::topics::memory::TopicMemory;
 use crate::machine::Shard;
 use crate::message::RequestContext;
@@ -27,6 +27,10 @@ use thalweg_wire::streams::{
 use thalweg_wire::{ReplyTo, StrBytes, reply};
 
 use super::{Described, ReplyKind, code, describe_error};
+
+/// The values of `topology_description_status` on a broker that stores no descriptions.
+const DESCRIPTION_NOT_REQUESTED: i8 = 0;
+const DESCRIPTION_NOT_STORED: i8 = 1;
 
 impl Shard {
     pub(in crate::api) fn streams_heartbeat(
@@ -108,8 +112,8 @@ impl Shard {
             let id = self.turn.new_topic_id();
             let decided = create_topic_command(&self.view(), &creatable(&topic), id, &mut memory);
             match decided {
-                Ok((command, kind)) => {
-                    if self.try_charge_mutation(context.connection, partitions_of(&kind)) {
+                Ok((command, created)) => {
+                    if self.try_charge_mutation(context.connection, created.partitions()) {
                         self.audit_creation(Some(context), &topic.name);
                         commands.push(command);
                     } else {
@@ -143,7 +147,8 @@ impl Shard {
         let groups = request.group_ids.iter();
         let described = Described::new(groups, request.include_authorized_operations);
         let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
-        self.route_group_requests(context, ReplyKind::DescribeStreams(described), requests);
+        let kind = ReplyKind::DescribeStreams(described, request.include_topology_description);
+        self.route_group_requests(context, kind, requests);
     }
 }
 
@@ -328,9 +333,14 @@ fn to_response(found: StreamsHeartbeatResult) -> wire::StreamsGroupHeartbeatResp
 pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
+    with_description: bool,
     responses: impl Iterator<Item = GroupResponse>,
 ) -> Encoded {
     let Described { groups, operations } = described;
+    let topology_description_status = match with_description {
+        true => DESCRIPTION_NOT_STORED,
+        false => DESCRIPTION_NOT_REQUESTED,
+    };
     let groups = groups.iter().zip(responses).map(|(id, response)| {
         let result = match response {
             GroupResponse::DescribedStreams(result) => result,
@@ -344,6 +354,7 @@ pub(super) fn describe_reply(
         match result {
             Ok(group) => wire::DescribedGroup {
                 authorized_operations: operations,
+                topology_description_status,
                 ..described_group(entry, group)
             },
             Err(error) => wire::DescribedGroup {

@@ -41,8 +41,9 @@ impl Shard {
                     checked.clone()
                 };
                 let found = found.and_then(|()| {
-                    self.metadata
-                        .partition_query(&topic.name, index, Ok(PartitionQuery::Producers))
+                    // Every replica answers: `find-hanging --broker-id` asks one broker for all.
+                    let query = Ok(PartitionQuery::Producers);
+                    self.metadata.replica_query(&topic.name, index, query, true)
                 });
                 call.part(index, found);
             }

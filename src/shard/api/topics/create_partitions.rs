@@ -1,7 +1,7 @@
 //! CreatePartitions 0-3: validated here, decided by the controller, answered when every shard has
 //! applied it.
 
-use super::create_topics::dry_run;
+use super::create_topics::with_missing_sets;
 use super::memory::TopicMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
@@ -72,7 +72,7 @@ fn create_partitions_command(
         view.placement_context(),
     );
     let command = command.map_err(|error| ApiError::from(&error))?;
-    let decided = dry_run(view, metadata, &command);
+    let decided = with_missing_sets(view, metadata, &command).and_then(|it| it.decide(&command));
     decided.map_err(|refusal| ApiError::from(&refusal))?;
     Ok(command)
 }

@@ -1,6 +1,9 @@
 //! CreateTopics 2-7: validated here, decided by the controller, answered when every shard has
 //! applied it.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use super::memory::TopicMemory;
 use super::tiering::complete_tiering;
 use crate::api::calls::Proposer;
@@ -14,7 +17,7 @@ use thalweg_admin::creation::creation;
 use thalweg_admin::description::describe_topic;
 use thalweg_base::limits::CREATED_TOPICS_MAX;
 use thalweg_cluster::Uuid;
-use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal};
+use thalweg_cluster::{ChangeKind, Command, Metadata, Refusal, Topic};
 use thalweg_wire::awaited::Awaited;
 use thalweg_wire::messages::create_topics_request::CreatableTopic;
 use thalweg_wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -26,6 +29,30 @@ const DETAILS_SINCE: i16 = 5;
 
 /// A CreateTopics that waits for the controller.
 pub type CreateTopicsCall = ProposalCall<CreatableTopicResult>;
+
+/// A topic that was created, or that a dry run predicts.
+pub(in crate::api) struct Created {
+    topic: Arc<Topic>,
+    replication_factor: i16,
+}
+
+impl Created {
+    /// Describes a topic creation. `metadata` must have the replica sets of the topic.
+    fn of(change: &ChangeKind, metadata: Option<&Metadata>) -> Self {
+        let ChangeKind::Topic { topic, .. } = change else {
+            unreachable!("expected a topic creation: {change:?}")
+        };
+        let set = metadata.and_then(|it| it.set(topic.partition(0)?.set?));
+        Self {
+            topic: Arc::clone(topic),
+            replication_factor: set.map_or(1, |set| set.nodes.len() as i16),
+        }
+    }
+
+    pub fn partitions(&self) -> u32 {
+        self.topic.partition_count()
+    }
+}
 
 impl Shard {
     pub(in crate::api) fn create_topics(
@@ -47,12 +74,12 @@ impl Shard {
                 create_topic_command(&self.view(), &topic, id, &mut memory)
             };
             let mut result = CreatableTopicResult::default().with_name(topic.name);
-            let command = decided.and_then(|(command, kind)| {
+            let command = decided.and_then(|(command, created)| {
                 if request.validate_only {
-                    describe_created(&self.view(), &mut result, &kind, context.to.version);
+                    describe_created(&self.view(), &mut result, &created, context.to.version);
                     return Ok(None);
                 }
-                self.charge_mutation(context, partitions_of(&kind))?;
+                self.charge_mutation(context, created.partitions())?;
                 Ok(Some(command))
             });
             commands.extend(call.add(result, command));
@@ -72,7 +99,7 @@ pub(in crate::api) fn create_topic_command(
     topic: &CreatableTopic,
     id: Uuid,
     memory: &mut TopicMemory,
-) -> Result<(Command, ChangeKind), ApiError> {
+) -> Result<(Command, Created), ApiError> {
     let metadata = view.metadata.loaded()?;
     // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
     let named = metadata.check_new_name(&topic.name);
@@ -84,36 +111,29 @@ pub(in crate::api) fn create_topic_command(
     let command = creation(topic, id, site, context);
     let mut command = command.map_err(|error| ApiError::from(&error))?;
     complete_tiering(&mut command, view.config, view.metadata, || id)?;
-    let change = dry_run(view, metadata, &command);
-    let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
+    let explain = |refusal| explain_refusal(view, &refusal);
+    let prepared = with_missing_sets(view, metadata, &command).map_err(explain)?;
+    let change = prepared.decide(&command).map_err(explain)?;
+    let created = Created::of(&change.kind, Some(&prepared));
     // The second client that creates a topic must get TOPIC_ALREADY_EXISTS from the controller.
     if !view.proposed.total.topics.contains(topic.name.as_str()) {
         memory.configs.take(metadata, &change.kind)?;
-        memory.take_topic(partitions_of(&change.kind))?;
+        memory.take_topic(created.partitions())?;
     }
-    Ok((command, change.kind))
+    Ok((command, created))
 }
 
-/// Returns the number of partitions of a topic that `create_topic_command` has predicted.
-pub(in crate::api) fn partitions_of(created: &ChangeKind) -> u32 {
-    let ChangeKind::Topic { topic, .. } = created else {
-        unreachable!("expected a topic creation: {created:?}")
-    };
-    topic.partition_count()
-}
-
-/// Predicts a command's outcome, assuming that the replica sets it needs are created first.
-pub(super) fn dry_run(
+/// Returns the metadata for a dry run of `command`, in which the replica sets that it needs exist.
+pub(super) fn with_missing_sets<'a>(
     view: &BrokerView<'_>,
-    metadata: &Metadata,
+    metadata: &'a Metadata,
     command: &Command,
-) -> Result<Change, Refusal> {
-    let Some(sets) = view.missing_sets(command) else {
-        return metadata.decide(command);
-    };
-    let mut ahead = metadata.clone();
-    ahead.apply(&sets)?;
-    ahead.decide(command)
+) -> Result<Cow<'a, Metadata>, Refusal> {
+    let mut prepared = Cow::Borrowed(metadata);
+    if let Some(sets) = view.missing_sets(command) {
+        prepared.to_mut().apply(&sets)?;
+    }
+    Ok(prepared)
 }
 
 /// Converts a refusal to an API error. If nodes are too few, names those that never registered.
@@ -138,7 +158,8 @@ impl CreateTopicsCall {
         let version = self.context.to.version;
         for (index, outcome) in outcomes.iter().enumerate() {
             if let Ok(change) = outcome {
-                describe_created(view, self.proposed_mut(index), &change.kind, version);
+                let created = Created::of(&change.kind, view.cluster_metadata());
+                describe_created(view, self.proposed_mut(index), &created, version);
             }
         }
         let topics = self.entries(outcomes, CreatableTopicResult::with_error);
@@ -149,23 +170,17 @@ impl CreateTopicsCall {
 fn describe_created(
     view: &BrokerView<'_>,
     result: &mut CreatableTopicResult,
-    change: &ChangeKind,
+    created: &Created,
     version: i16,
 ) {
-    let ChangeKind::Topic { topic: created, .. } = change else {
-        unreachable!("expected a topic creation: {change:?}")
-    };
-    result.topic_id = created.id;
+    result.topic_id = created.topic.id;
     if version < DETAILS_SINCE {
         return;
     }
-    result.num_partitions = created.partition_count() as i32;
-    let set = view
-        .cluster_metadata()
-        .and_then(|it| it.set(created.partition(0)?.set?));
-    result.replication_factor = set.map_or(1, |set| set.nodes.len() as i16);
+    result.num_partitions = created.partitions() as i32;
+    result.replication_factor = created.replication_factor;
     let broker = view.metadata.broker_config(view.config);
-    let configs = describe_topic(&created.overrides, broker, None).map(|one| {
+    let configs = describe_topic(&created.topic.overrides, broker, None).map(|one| {
         CreatableTopicConfigs::default()
             .with_name(text_of(one.name))
             .with_value(one.value.map(StrBytes::from_string))

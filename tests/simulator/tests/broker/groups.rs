@@ -381,8 +381,12 @@ fn an_empty_group_and_its_offsets_can_be_deleted() {
         assert_eq!(codes, [0, ErrorCode::GroupIdNotFound.code()]);
     }
     assert_eq!(fetch(&mut broker, socket, "g", "t"), -1);
-    let gone = broker.call(socket, &one, 0);
-    assert_eq!(gone.error_code, ErrorCode::GroupIdNotFound.code());
+    let mut of_no_topic = one.clone();
+    of_no_topic.topics[0].name = name("none");
+    for request in [one, of_no_topic] {
+        let gone = broker.call(socket, &request, 0);
+        assert_eq!(gone.error_code, ErrorCode::GroupIdNotFound.code());
+    }
 }
 
 /// The partition count of the topic "wide".

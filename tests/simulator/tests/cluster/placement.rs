@@ -12,10 +12,11 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::describe_producers_request::TopicRequest;
 use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 use thalweg_wire::messages::{
-    CreatePartitionsRequest, DescribeClusterRequest, ElectLeadersRequest, EndTxnRequest,
-    InitProducerIdRequest, MetadataRequest,
+    CreatePartitionsRequest, DescribeClusterRequest, DescribeProducersRequest, ElectLeadersRequest,
+    EndTxnRequest, InitProducerIdRequest, MetadataRequest,
 };
 
 #[test]
@@ -35,6 +36,47 @@ fn a_topic_gets_the_requested_replication_factor_and_min_isr() {
     assert_eq!(create("brave", 3, &[(MIN_ISR, "1")]), (3, 1));
     assert_eq!(create("careful", 3, &[(MIN_ISR, "3")]), (3, 3));
     assert_eq!(create("alone", 1, &[]), (1, 1));
+}
+
+#[test]
+fn a_trial_creation_reports_the_replication_factor() {
+    let mut cluster = Cluster::formed(21);
+    for (factor, expected) in [(2, 2), (1, 1), (-1, 3)] {
+        let mut request = create_topic_request("t", 1, &[]).with_validate_only(true);
+        request.topics[0].replication_factor = factor;
+
+        let response = cluster.call(0, &request, 7);
+
+        assert_eq!(response.topics[0].replication_factor, expected);
+    }
+}
+
+#[test]
+fn every_replica_describes_the_producers_and_no_other_node() {
+    let mut cluster = Cluster::formed(21);
+    let mut request = create_topic_request("t", 1, &[]);
+    request.topics[0].replication_factor = 2;
+    cluster.create(&request).expect("it is made");
+    let set = cluster.set_of("t", 0);
+    let batch = BatchBuilder::new().producer(7, 0, 0);
+    let produce = produce_of("t", 0, -1, batch.value(1_760_000_000_000, b"v").build());
+    let produced = cluster.call(usize::from(set.nodes[0].0) - 1, &produce, 9);
+    assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
+    let topic = TopicRequest::default().with_name(name("t"));
+    let topics = vec![topic.with_partition_indexes(vec![0])];
+    let request = DescribeProducersRequest::default().with_topics(topics);
+
+    for node in 0..3 {
+        let response = cluster.call(node, &request, 0);
+
+        let partition = &response.topics[0].partitions[0];
+        let ids = partition.active_producers.iter().map(|it| it.producer_id.0);
+        let expected = match set.nodes.contains(&NodeId(node as u16 + 1)) {
+            true => (0, vec![7]),
+            false => (ErrorCode::NotLeaderOrFollower.code(), Vec::new()),
+        };
+        assert_eq!((partition.error_code, ids.collect()), expected, "{node}");
+    }
 }
 
 #[test]
