@@ -199,14 +199,15 @@ impl Metadata {
     }
 
     /// Orders sets in rounds. Each round has one set of every preferred leader, beginning with the
-    /// leader that has the fewest partitions, and with its emptiest set.
+    /// leader that has the fewest partitions, and with its emptiest set. Equally full sets keep the
+    /// order of the layout, whose rounds spread the followers evenly; their ids do not.
     fn round_robin<'a>(
         &self,
         mut sets: Vec<&'a Arc<ReplicaSet>>,
         led: impl Fn(&ReplicaSet) -> u32,
     ) -> Vec<&'a Arc<ReplicaSet>> {
         let leader = |set: &ReplicaSet| (set.shard, set.nodes[0]);
-        sets.sort_by_key(|set| (led(set), leader(set), self.set_load(set.id), set.id));
+        sets.sort_by_key(|set| (led(set), leader(set), self.set_load(set.id)));
         let leaders: Vec<_> = sets.chunk_by(|a, b| leader(a) == leader(b)).collect();
         let rounds = leaders.iter().map(|sets| sets.len()).max().unwrap_or(0);
         let round = |round: usize| leaders.iter().map(move |sets| sets[round % sets.len()]);

@@ -95,6 +95,27 @@ fn in_racks(nodes: u16, shards: u16, racks: u16) -> World {
     world
 }
 
+#[test]
+fn a_small_topic_is_spread_evenly_whichever_node_started_last() {
+    for (shards, last) in [1, 2]
+        .into_iter()
+        .flat_map(|it| (0..=4).map(move |last| (it, last)))
+    {
+        let mut world = in_racks(4, shards, 2);
+        if last > 0 {
+            world.fence(&[NodeId(last)]);
+            let (replicas, kind) = (Replicas::Factor(2), kind(1));
+            world.apply(&Command::PrepareSets { replicas, kind });
+            world.start_with(NodeId(last), |it| it.rack = Some((last % 2).to_string()));
+        }
+
+        world.create("t", 8, Replicas::Factor(2), 1);
+
+        let held = counts(&world, "t", |set| set.nodes.clone());
+        assert_eq!(held, [4; 4], "{shards} shards, node {last}");
+    }
+}
+
 fn racks_of(set: &ReplicaSet, racks: u16) -> usize {
     BTreeSet::from_iter(set.nodes.iter().map(|node| node.0 % racks)).len()
 }
