@@ -89,7 +89,11 @@ const KAFKA_CLUSTER_SETTINGS: &[&str] = &[
     "offsets.topic.replication.factor=3",
     "transaction.state.log.replication.factor=3",
     "transaction.state.log.min.isr=2",
+    NO_MIGRATION,
 ];
+
+/// A setting of both clusters. The single brokers are compared with migration enabled.
+const NO_MIGRATION: &str = "group.consumer.migration.policy=disabled";
 
 /// A node's id and listen addresses.
 #[derive(Clone, Copy)]
@@ -192,7 +196,7 @@ impl Brokers {
                 // same core.
                 command.args(["--shards", "1", "--cores", "64"]);
                 command.args(["--node-id", &(spec.id / ID_STEP).to_string()]);
-                command.args(["--peers", &peers]);
+                command.args(["--peers", &peers, "--override", NO_MIGRATION]);
             } else {
                 command.args(["--cores", "2"]);
             }

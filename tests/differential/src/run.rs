@@ -139,6 +139,18 @@ impl Run {
         self.receive_aliased::<R>(at, label, version, |_| Vec::new())
     }
 
+    /// Discards the next response on connection `at`, to get to that of a pipelined request.
+    pub fn skip_response(&mut self, at: usize) -> Outcome {
+        let frame = self.connection(at)?.receive_frame();
+        let failed = |why| Stop::Failed(format!("an earlier response: {why:?}"));
+        frame.map(drop).map_err(failed)
+    }
+
+    /// Opens connection `at` without sending anything.
+    pub fn connect(&mut self, at: usize) -> Outcome {
+        self.connection(at).map(drop)
+    }
+
     /// Like `receive_on`, but first registers aliases for generated values in the response.
     pub fn receive_aliased<R: Request<Response: Debug>>(
         &mut self,
@@ -310,7 +322,18 @@ impl Run {
         partitions: i32,
         configs: &[(&'static str, &'static str)],
     ) -> Result<Topic, Stop> {
-        let name = TopicName(self.name(suffix));
+        let topic = self.create_topic(TopicName(self.name(suffix)), partitions, configs)?;
+        self.alias(topic.id, suffix);
+        Ok(topic)
+    }
+
+    /// Like `topic_with`, for a topic that needs a particular name. Its id gets no alias.
+    pub fn create_topic(
+        &self,
+        name: TopicName,
+        partitions: i32,
+        configs: &[(&'static str, &'static str)],
+    ) -> Result<Topic, Stop> {
         let configs = configs.iter().map(|(key, value)| {
             let config = CreatableTopicConfig::default().with_name((*key).into());
             config.with_value(Some((*value).into()))
@@ -329,7 +352,6 @@ impl Run {
             return Err(Stop::Failed(format!("creating {name:?}: error {code}")));
         }
         let id = self.wait_for_leaders(&name, partitions)?;
-        self.alias(id, suffix);
         Ok(Topic { name, id })
     }
 

@@ -1,5 +1,8 @@
 //! ApiVersions, Metadata, DescribeCluster and FindCoordinator.
 
+use std::thread;
+use std::time::Duration;
+
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, FindCoordinatorRequest, GroupId, MetadataRequest,
@@ -13,6 +16,9 @@ use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
     Case::new(ApiKey::ApiVersions, "list", list),
+    Case::new(ApiKey::Metadata, "late", late_first_request)
+        .since(12)
+        .until(12),
     Case::new(ApiKey::ApiVersions, "software-names", software_names).since(3),
     Case::new(ApiKey::Metadata, "known", known),
     Case::new(ApiKey::Metadata, "unknown", unknown),
@@ -31,6 +37,14 @@ pub const CASES: &[Case] = &[
     .since(1)
     .exclusive(),
 ];
+
+/// Sends the first request of a connection after more than the time limit for a login.
+fn late_first_request(run: &mut Run, version: i16) -> Outcome {
+    run.connect(0)?;
+    thread::sleep(Duration::from_secs(12));
+    let nothing = MetadataRequest::default().with_topics(Some(Vec::new()));
+    run.call("served", &nothing, version).map(drop)
+}
 
 fn list(run: &mut Run, version: i16) -> Outcome {
     let request = match version {

@@ -15,6 +15,7 @@ pub const CASES: &[Case] = &[
     ),
     Case::new(ApiKey::IncrementalAlterConfigs, "broker", edit_broker).exclusive(),
     Case::new(ApiKey::IncrementalAlterConfigs, "cluster", edit_cluster).exclusive(),
+    Case::new(ApiKey::IncrementalAlterConfigs, "throttles", throttles).exclusive(),
 ];
 
 fn alter_broker(run: &mut Run, version: i16) -> Outcome {
@@ -177,6 +178,28 @@ fn edit_and_undo(run: &mut Run, name: &str, version: i16) -> Outcome {
         }
         let label = format!("{label}, topic");
         run.call(&label, &describe(TOPIC, &topic, topics), 4)?;
+    }
+    Ok(())
+}
+
+/// Sets and deletes the keys that exist only dynamically. Cruise Control waits until they are gone.
+fn throttles(run: &mut Run, version: i16) -> Outcome {
+    for key in [
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    ] {
+        for (step, operation, value) in [("set", SET, Some("5000000")), ("deleted", DELETE, None)] {
+            let request = edit(BROKER, BROKER_ID, &[(key, operation, value)]);
+            run.call(&format!("{key} is {step}"), &request, version)?;
+            // Kafka lists a deleted key for a moment longer, with the source of a default.
+            run.wait(&format!("{key} listed only while it is set"), |run| {
+                let reply = run.unrecorded(&describe(BROKER, BROKER_ID, None), 4)?;
+                let mut configs = reply.results.iter().flat_map(|it| &it.configs);
+                let is_listed = configs.any(|it| it.name.as_str() == key);
+                Ok((is_listed == value.is_some()).then_some(()))
+            })?;
+        }
     }
     Ok(())
 }

@@ -270,5 +270,7 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
     )?;
     let nowhere = GroupId(run.name("nowhere"));
     run.call("unknown group", &of(&nowhere, &topic, &[0]), version)?;
+    let neither = of(&nowhere, &unknown_topic(run), &[0]);
+    run.call("unknown group and topic", &neither, version)?;
     Ok(())
 }

@@ -1,9 +1,13 @@
 //! Consumer groups (KIP-848): heartbeats and describe requests.
 
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest,
-    DescribeGroupsRequest, GroupId, HeartbeatRequest, ListGroupsRequest,
+    DescribeGroupsRequest, GroupId, HeartbeatRequest, LeaveGroupRequest, ListGroupsRequest,
 };
 use thalweg::wire::ApiKey;
 
@@ -18,11 +22,14 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ConsumerGroupHeartbeat, "bad", bad_heartbeats),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "classic", to_classic_group),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "expression", expressions).since(1),
+    Case::new(ApiKey::ConsumerGroupHeartbeat, "assignor", another_assignor),
     Case::new(ApiKey::ConsumerGroupDescribe, "states", described),
+    Case::new(ApiKey::ConsumerGroupDescribe, "revoking", revoking),
+    Case::new(ApiKey::LeaveGroup, "consumer-protocol", removed).since(3),
 ];
 
 /// Builds a joining heartbeat. Since version 1, the client chooses the member id.
-fn join(group: &GroupId, member: &'static str) -> ConsumerGroupHeartbeatRequest {
+pub fn join(group: &GroupId, member: &'static str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group.clone())
         .with_member_id(member.into())
@@ -243,5 +250,93 @@ fn described(run: &mut Run, version: i16) -> Outcome {
     let classic = GroupId(run.name("classic"));
     stable(run, &classic)?;
     run.call("a classic group", &of(vec![classic]), version)?;
+    Ok(())
+}
+
+/// Describes a group without recording it, with the members in the order of their ids.
+fn description(run: &Run, group: &GroupId, version: i16) -> Result<DescribedGroup, Stop> {
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group.clone()]);
+    let found = run.unrecorded(&request, version)?.groups.pop();
+    let mut found = found.ok_or_else(|| Stop::Failed("no group is described".into()))?;
+    found.members.sort_by_key(|it| it.member_id.clone());
+    Ok(found)
+}
+
+/// Returns the partition numbers of each topic of an assignment.
+fn numbers(assignment: &Assignment) -> Vec<BTreeSet<i32>> {
+    let topics = assignment.topic_partitions.iter();
+    let numbers = topics.map(|it| it.partitions.iter().copied().collect());
+    numbers.collect()
+}
+
+/// Describes a member that was told to revoke two of four partitions, and has not confirmed it.
+fn revoking(run: &mut Run, version: i16) -> Outcome {
+    let group = coordinated(run)?;
+    let topic = run.assignable_topic(4)?;
+    let one = reads(&group, "one", &topic);
+    let epoch = run.unrecorded(&one, 1)?.member_epoch;
+    run.unrecorded(&reads(&group, "two", &topic), 1)?;
+    run.unrecorded(&owns(&one, epoch, &topic, &[0, 1, 2, 3]), 1)?;
+    for member in description(run, &group, version)?.members {
+        let count = |it| numbers(it).iter().map(BTreeSet::len).sum::<usize>();
+        let counts = [count(&member.assignment), count(&member.target_assignment)];
+        let label = format!("{} owns and is to own", member.member_id.as_str());
+        run.record_part(&label, &counts);
+    }
+    Ok(())
+}
+
+/// Restarts two static members with the assignor `range`, which pairs the partitions of two topics.
+fn another_assignor(run: &mut Run, version: i16) -> Outcome {
+    let group = coordinated(run)?;
+    let topics = [run.topic_with("first", 3, &[])?, run.assignable_topic(3)?];
+    let of = |member, instance: &'static str, assignor: &'static str| {
+        join(&group, member)
+            .with_subscribed_topic_names(Some(topics.iter().map(|it| it.name.clone()).collect()))
+            .with_instance_id(Some(instance.into()))
+            .with_server_assignor(Some(assignor.into()))
+    };
+    let members = [("a", "c", "one"), ("b", "d", "two")];
+    for (old, _, instance) in members {
+        run.unrecorded(&of(old, instance, "uniform"), version)?;
+    }
+    let before = description(run, &group, 1)?.assignment_epoch;
+    for (old, new, instance) in members {
+        let away = of(old, instance, "uniform").with_member_epoch(-2);
+        run.unrecorded(&away, version)?;
+        run.unrecorded(&of(new, instance, "range"), version)?;
+    }
+    let after = description(run, &group, 1)?;
+    let targets = after
+        .members
+        .iter()
+        .map(|it| numbers(&it.target_assignment));
+    let are_paired = Vec::from_iter(targets.map(|it| matches!(&it[..], [a, b] if a == b)));
+    run.record_part("its assignor", &after.assignor_name);
+    run.record_part("assigned anew", &(after.assignment_epoch > before));
+    run.record_part("paired partitions", &are_paired);
+    Ok(())
+}
+
+/// Removes members of the consumer protocol by their ids, as an admin client does.
+fn removed(run: &mut Run, version: i16) -> Outcome {
+    let group = coordinated(run)?;
+    let instance = || Some("an instance".into());
+    run.unrecorded(&join(&group, "dynamic"), 1)?;
+    run.unrecorded(&join(&group, "static").with_instance_id(instance()), 1)?;
+    for (label, member, instance) in [
+        ("unknown", "nobody", None),
+        ("the instance of another", "dynamic", instance()),
+        ("dynamic", "dynamic", None),
+        ("static", "static", instance()),
+    ] {
+        let leaver = MemberIdentity::default().with_member_id(member.into());
+        let request = LeaveGroupRequest::default()
+            .with_group_id(group.clone())
+            .with_members(vec![leaver.with_group_instance_id(instance)]);
+        run.call(label, &request, version)?;
+        let left = description(run, &group, 1)?.members.len();
+        run.record_part(&format!("members after {label}"), &left);
+    }
     Ok(())
 }

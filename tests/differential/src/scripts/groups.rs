@@ -52,7 +52,7 @@ pub fn wait_coordinator(run: &Run, group: &GroupId) -> Outcome {
     })
 }
 
-fn join(version: i16, group: &GroupId, member: &str) -> JoinGroupRequest {
+pub fn join(version: i16, group: &GroupId, member: &str) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name("range".into())
         .with_metadata(Bytes::from_static(EMPTY_SUBSCRIPTION));

@@ -4,7 +4,6 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use thalweg::wire::ApiKey;
 
-use super::Case;
 use super::broker::coordinator;
 use super::cluster::{elect, partitions_of, quorum_of, reassign};
 use super::configs::describe;
@@ -12,6 +11,7 @@ use super::helpers::*;
 use super::offsets::{delete_request, epoch_request};
 use super::shares::{altered_to, offsets_of};
 use super::topics::{assigned, creatable, create, grow_on};
+use super::{Case, consumer_groups, groups};
 use crate::run::{Outcome, Run, Stop, Topic};
 
 pub const CASES: &[Case] = &[
@@ -20,6 +20,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::DescribeTopicPartitions, "nodes", partitions),
     Case::new(ApiKey::DescribeQuorum, "nodes", quorum),
     Case::new(ApiKey::CreateTopics, "replicas", replicas),
+    Case::new(ApiKey::CreateTopics, "trial", trial).since(5),
     Case::new(ApiKey::CreateTopics, "places", assignments),
     Case::new(ApiKey::CreatePartitions, "places", added_partitions),
     Case::new(ApiKey::ElectLeaders, "nodes", elections),
@@ -33,6 +34,8 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ListOffsets, "nodes", offsets),
     Case::new(ApiKey::OffsetForLeaderEpoch, "nodes", epochs),
     Case::new(ApiKey::DeleteRecords, "nodes", deleted),
+    Case::new(ApiKey::DescribeProducers, "nodes", producers),
+    Case::new(ApiKey::JoinGroup, "no-migration", no_migration).since(9),
     Case::new(ApiKey::FindCoordinator, "nodes", coordinators),
     Case::new(ApiKey::Heartbeat, "nodes", wrong_coordinator),
     Case::new(ApiKey::DescribeShareGroupOffsets, "nodes", share_lag),
@@ -188,6 +191,21 @@ fn replicas(run: &mut Run, version: i16) -> Outcome {
     }
     let defaults = creatable(run.name("own"), -1, -1);
     run.call("its own counts", &create(vec![defaults]), version)?;
+    Ok(())
+}
+
+/// Validates a topic whose replica sets do not exist: no other script has its minimum ISR.
+fn trial(run: &mut Run, version: i16) -> Outcome {
+    let config = create_topics_request::CreatableTopicConfig::default()
+        .with_name("min.insync.replicas".into())
+        .with_value(Some("1".into()));
+    let topic = creatable(run.name("topic"), 4, 2).with_configs(vec![config]);
+    let reply = run.unrecorded(&create(vec![topic]).with_validate_only(true), version)?;
+    for topic in reply.topics {
+        run.record_part("error", &topic.error_code);
+        run.record_part("partitions", &topic.num_partitions);
+        run.record_part("replicas", &topic.replication_factor);
+    }
     Ok(())
 }
 
@@ -376,6 +394,45 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
         &delete_request(&topic, &[(1, -1)]),
         version,
     )
+}
+
+/// Describes the producers on a leader, a follower and a node without a replica.
+fn producers(run: &mut Run, version: i16) -> Outcome {
+    let topic = placed(run, "topic", &[(0, &[1000, 2000])])?;
+    let (id, epoch) = producer(run)?;
+    fill(
+        run,
+        &topic,
+        0,
+        records(run, 3).producer(id, epoch, 0).build(),
+    )?;
+    let of_topic = describe_producers_request::TopicRequest::default()
+        .with_name(topic.name)
+        .with_partition_indexes(vec![0]);
+    let request = DescribeProducersRequest::default().with_topics(vec![of_topic]);
+    call_all(run, "one", &request, version)
+}
+
+/// Joins a member of each protocol to a group of the other, while migration is disabled.
+fn no_migration(run: &mut Run, version: i16) -> Outcome {
+    for (suffix, is_classic) in [("consumer", false), ("classic", true)] {
+        let group = GroupId(run.name(suffix));
+        let node = coordinator_index(run, &group)?;
+        let new = consumer_groups::join(&group, "new");
+        let old = groups::join(version, &group, "").with_group_instance_id(Some("old".into()));
+        run.wait("a first member", |run| {
+            let code = match is_classic {
+                true => run.unrecorded_on(node, &old, version)?.error_code,
+                false => run.unrecorded_on(node, &new, 1)?.error_code,
+            };
+            Ok((code == 0).then_some(()))
+        })?;
+        match is_classic {
+            true => drop(run.call_on(node, "to a classic group", &new, 1)?),
+            false => drop(run.call_on(node, "to a consumer group", &old, version)?),
+        }
+    }
+    Ok(())
 }
 
 /// Checks that all nodes name the same coordinator.

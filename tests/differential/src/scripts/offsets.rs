@@ -6,7 +6,9 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use kafka_protocol::messages::{BrokerId, DeleteRecordsRequest, OffsetForLeaderEpochRequest};
+use kafka_protocol::messages::{
+    BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+};
 use thalweg::wire::ApiKey;
 use thalweg::wire::batch::Codec;
 
@@ -18,6 +20,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ListOffsets, "specials", specials),
     Case::new(ApiKey::ListOffsets, "times", times),
     Case::new(ApiKey::ListOffsets, "empty", empty),
+    Case::new(ApiKey::ListOffsets, "behind-a-fetch", behind_a_fetch).since(9),
     Case::new(ApiKey::ListOffsets, "unknown", unknown),
     Case::new(ApiKey::ListOffsets, "leader-epochs", leader_epochs).since(4),
     Case::new(ApiKey::ListOffsets, "isolation", isolation).since(2),
@@ -299,5 +302,20 @@ fn deleted_then_read(run: &mut Run, version: i16) -> Outcome {
             11,
         )?;
     }
+    Ok(())
+}
+
+/// Asks for the end offset behind a waiting fetch, as Kafka Streams does. It must include the
+/// records that end the wait.
+fn behind_a_fetch(run: &mut Run, version: i16) -> Outcome {
+    let topic = run.topic(1)?;
+    let waiting = fetch(12, &topic, &[(0, 0)]).with_min_bytes(1);
+    run.send_on(0, &waiting.with_max_wait_ms(15_000), 12)?;
+    run.send_on(0, &list_offsets(version, &topic, &[(0, -1)]), version)?;
+    // The broker receives both requests meanwhile.
+    run.topic_with("later", 1, &[])?;
+    fill(run, &topic, 0, batch(run, 3))?;
+    run.skip_response(0)?;
+    run.receive_on::<ListOffsetsRequest>(0, "latest", version)?;
     Ok(())
 }

@@ -6,16 +6,18 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 use kafka_protocol::messages::delete_share_group_offsets_request as deletion;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, GroupId,
-    ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
+    ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg::wire::ApiKey;
+use thalweg::wire::batch::{self, BatchBuilder, BatchHeader};
 use thalweg::wire::shares::{
     AcknowledgementBatch, DescribeShareGroupOffsetsRequest, GroupToDescribe, NamedPartition,
     NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest, TopicToDescribe,
 };
 
 use super::Case;
+use super::configs::{GROUP, SET, await_config, edit};
 use super::groups::{group, wait_coordinator};
 use super::helpers::*;
 use crate::run::{Outcome, Run, Stop, Topic};
@@ -25,6 +27,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ShareGroupDescribe, "described", described),
     Case::new(ApiKey::ShareFetch, "fetches", fetches),
     Case::new(ApiKey::ShareAcknowledge, "verdicts", acknowledgements),
+    Case::new(ApiKey::ShareAcknowledge, "dead-letters", dead_letters).since(2),
     Case::new(ApiKey::DescribeShareGroupOffsets, "offsets", offsets),
     Case::new(ApiKey::AlterShareGroupOffsets, "altered", altered),
     Case::new(ApiKey::DeleteShareGroupOffsets, "deleted", deleted),
@@ -203,6 +206,70 @@ fn acknowledgements(run: &mut Run, version: i16) -> Outcome {
     }
     run.call("end", &accept(-1, 1, 3), version)?;
     Ok(())
+}
+
+/// Rejects records that fit in the dead-letter topic one by one, but not in one batch.
+fn dead_letters(run: &mut Run, version: i16) -> Outcome {
+    let sizes = [&[10_000; 20][..], &[900_000]].concat();
+    let topic = run.topic_with("topic", 1, &[("max.message.bytes", "2000000")])?;
+    let enabled = [("errors.deadletterqueue.group.enable", "true")];
+    let letters = run.create_topic(
+        TopicName(format!("dlq.{}", run.name("letters")).into()),
+        1,
+        &enabled,
+    )?;
+    let name = group(run);
+    for (key, value) in [
+        ("share.auto.offset.reset", "earliest"),
+        ("errors.deadletterqueue.topic.name", letters.name.as_str()),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ] {
+        run.unrecorded(&edit(GROUP, &name, &[(key, SET, Some(value))]), 1)?;
+        await_config(run, (GROUP, &name), key, Some(value))?;
+    }
+    let add = |batch: BatchBuilder, size: &usize| batch.value(run.now, &vec![b'v'; *size]);
+    fill(
+        run,
+        &topic,
+        0,
+        sizes.iter().fold(BatchBuilder::new(), add).build(),
+    )?;
+    let group = joined(run, &topic)?;
+    let mut request = fetch_of(&group, &topic, 0, &[]);
+    request.max_wait_ms = 15_000;
+    run.send_on(0, &request, version)?;
+    run.skip_response(0)?;
+
+    let all = ack_of(&group, &topic, 1, &[(0, sizes.len() as i64 - 1, &[REJECT])]);
+    run.call("rejected", &all, version)?;
+
+    let copied = run.wait("the dead letters", |run| {
+        let found = value_sizes(run, &letters)?;
+        Ok((found.len() >= sizes.len()).then_some(found))
+    })?;
+    run.record_part("the sizes of their values", &copied);
+    Ok(())
+}
+
+/// Returns the size of each value in a topic's first partition.
+fn value_sizes(run: &Run, topic: &Topic) -> Result<Vec<usize>, Stop> {
+    let mut request = fetch(12, topic, &[(0, 0)]).with_max_bytes(4 << 20);
+    request.topics[0].partitions[0].partition_max_bytes = 4 << 20;
+    let topics = run.unrecorded(&request, 12)?.responses.into_iter();
+    let mut sets = topics
+        .flat_map(|it| it.partitions)
+        .filter_map(|it| it.records);
+    let (mut rest, mut sizes) = (sets.next().unwrap_or_default(), Vec::new());
+    while let Ok(header) = BatchHeader::parse(&rest) {
+        let whole = rest.split_to(rest.len().min(12 + header.batch_length as usize));
+        let records = batch::records(&whole, 4 << 20).into_iter().flatten();
+        sizes.extend(
+            records
+                .flatten()
+                .map(|it| it.value.map_or(0, |it| it.len())),
+        );
+    }
+    Ok(sizes)
 }
 
 /// Builds a DescribeShareGroupOffsets request for `parts`, or for all partitions if `None`.

@@ -1,5 +1,7 @@
 //! Streams groups (KIP-1071): invalid requests and the lifecycle of a member.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::protocol::StrBytes;
 use thalweg::wire::ApiKey;
 use thalweg::wire::streams::{
@@ -121,6 +123,18 @@ fn described(run: &mut Run, version: i16) -> Outcome {
         ..StreamsGroupDescribeRequest::default()
     };
     run.call("at work", &request, version)?;
+    if version >= 1 {
+        let mut with_description = request.clone();
+        with_description.group_ids.push(run.name("unknown"));
+        with_description.include_topology_description = true;
+        let reply = run.unrecorded(&with_description, version)?;
+        let statuses = reply.groups.iter();
+        let statuses = statuses.map(|it| (it.error_code, it.topology_description_status));
+        run.record_part(
+            "with its description",
+            &format!("{:?}", BTreeSet::from_iter(statuses)),
+        );
+    }
     run.unrecorded(&heartbeat(&group.0, -1), version)?;
     run.call("left", &request, version)?;
     Ok(())
