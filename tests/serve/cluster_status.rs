@@ -11,9 +11,10 @@ use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
+use super::disks::run;
 use crate::support::http::get;
 use crate::support::metric_names::{OF_EVERY_NODE, assert_documented};
-use crate::support::wait_for;
+use crate::support::{Broker, Scratch, wait_for};
 
 fn check_metrics(nodes: &Nodes) {
     let at = SocketAddr::from(([127, 0, 0, 1], nodes.ports[2][0]));
@@ -269,4 +270,57 @@ fn without_a_majority_a_node_is_not_ready_and_a_script_can_wait_for_the_others()
     nodes.start_node(1);
     nodes.start_node(2);
     wait(&nodes).expect("it recovers");
+}
+
+#[test]
+fn the_check_and_the_console_name_a_mistyped_bucket() {
+    let scratch = Scratch::new("status-bucket");
+    let console = free_ports(1).expect("one is free")[0];
+    let start = |bucket: &str| {
+        let url = format!(
+            "remote.log.storage.url=file://{}",
+            scratch.path(bucket).display()
+        );
+        let console = console.to_string();
+        let flags = [
+            "--dev",
+            "--cores",
+            "1",
+            "--console",
+            &console,
+            "--override",
+            &url,
+        ];
+        Broker::start(&scratch.path("data"), &flags)
+    };
+    let command =
+        |broker: &Broker, line: &str| run(&format!("{line} --bootstrap-server {}", broker.address));
+    let broker = start("bucket");
+    let created = command(
+        &broker,
+        "topic create t --config remote.storage.enable=true",
+    );
+    assert_eq!(created.0, Some(0), "{created:?}");
+    let has_identity = || scratch.path("bucket").join("identity").exists();
+    wait_for("the identity object", || has_identity().then_some(()));
+    assert_eq!(command(&broker, "cluster status --wait 60s").0, Some(0));
+    assert_eq!(broker.stop().0, Some(0));
+
+    let broker = start("buckte");
+
+    wait_for("the cause", || {
+        let (code, text) = command(&broker, "cluster status --check");
+        (code == Some(1) && text.contains("not the cluster's bucket")).then_some(())
+    });
+    let report = get(console, "/api/v1/cluster").expect("it responds").1;
+    let report: Value = serde_json::from_str(&report).expect("JSON");
+    let message = &report["findings"][0]["message"];
+    assert_eq!(
+        message, "node 1 has a fault in the object store",
+        "{report}"
+    );
+    assert_eq!(report["is_healthy"], false);
+    assert_eq!(broker.stop().0, Some(0));
+    let broker = start("bucket");
+    assert_eq!(command(&broker, "cluster status --wait 60s").0, Some(0));
 }

@@ -239,7 +239,7 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
 }
 
 /// Runs a command, and returns its exit code and all of its output.
-fn run(line: &str) -> (Option<i32>, String) {
+pub fn run(line: &str) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command.args(line.split(' ')).stdin(Stdio::null());
     system::die_with_parent(&mut command);

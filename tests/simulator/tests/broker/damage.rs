@@ -3,11 +3,11 @@ use thalweg_base::limits::LOST_GROUP_INDEXES;
 use thalweg_wire::ErrorCode;
 
 /// A byte position in a page's write group header. `IN_BATCH` is one in the batch after it.
-const IN_HEADER: u64 = 20;
-const IN_BATCH: u64 = 64 + 63;
+pub const IN_HEADER: u64 = 20;
+pub const IN_BATCH: u64 = 64 + 63;
 
 /// Starts a broker with three batches in "t"-0, and corrupts byte `at` of the page with `value`.
-fn start_corrupted(value: &[u8], at: u64) -> (Broker, SocketId) {
+pub fn start_corrupted(value: &[u8], at: u64) -> (Broker, SocketId) {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 2);
     let socket = broker.connect();
@@ -23,7 +23,7 @@ fn start_corrupted(value: &[u8], at: u64) -> (Broker, SocketId) {
     (broker, socket)
 }
 
-fn fetch(broker: &mut Broker, socket: SocketId, from: i64) -> (i16, Vec<Vec<u8>>) {
+pub fn fetch(broker: &mut Broker, socket: SocketId, from: i64) -> (i16, Vec<Vec<u8>>) {
     fetch_in(broker, socket, ("t", 0, from))
 }
 

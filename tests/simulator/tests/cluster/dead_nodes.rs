@@ -2,12 +2,15 @@
 
 use super::Cluster;
 use super::balance::{DATA, PARTITION_BYTES, PARTITIONS, filled_with};
+use super::cleanup_defaults::holds;
 use super::planted::check;
 use super::reassignment::Clients;
 use super::scripted::TOPIC;
-use thalweg_base::{NodeId, Span};
+use simulator::broker::{batch_of, create_topic_request, produce_of};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::{DEAD_NODE_KEY, RATE_KEY};
+use thalweg_runtime::sim::DiskFaults;
 
 const DELAY: Span = Span::seconds(5);
 /// A rate at which a node receives two partitions a second.
@@ -63,6 +66,73 @@ fn any_two_of_four_nodes_can_die_one_after_the_other() {
         let others = Vec::from_iter((0..4).filter(|it| ![first, second].contains(it)));
         clients.check_on(&mut cluster, &others);
         thalweg_base::scale::scale_down(None);
+    }
+}
+
+#[test]
+fn three_of_five_nodes_can_die_one_after_the_other_beside_an_unreplicated_topic() {
+    let mut cluster = filled(8_115, 5, "64000000");
+    let mut request = create_topic_request("scratch", 5, &[]);
+    request.topics[0].replication_factor = 1;
+    cluster.create(&request).expect("it is new");
+    let mut clients = Clients::new(8_115);
+    clients.make_progress(&mut cluster);
+
+    for node in [4, 3] {
+        cluster.kill(node);
+        cluster.until("it has only its unreplicated partition", |cluster| {
+            clients.step(cluster);
+            held_by(cluster, node) == 1 && cluster.voters(0).len() == node
+        });
+    }
+    cluster.kill(2);
+
+    clients.make_progress(&mut cluster);
+    clients.check_on(&mut cluster, &[0, 1]);
+    (2..5).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.until("all vote again", |it| it.voters(0).len() == 5);
+}
+
+#[test]
+fn a_running_node_is_replaced_if_its_second_disk_has_failed_or_hangs() {
+    let failing = DiskFaults {
+        write_error: 1,
+        ..DiskFaults::NONE
+    };
+    let hanging = DiskFaults {
+        latency_max: Span::seconds(360_000),
+        ..DiskFaults::NONE
+    };
+    for (seed, faults) in [(8_116, failing), (8_117, hanging)] {
+        let mut cluster = filled(seed, 4, "64000000");
+        let mut clients = Clients::new(seed);
+        clients.make_progress(&mut cluster);
+
+        cluster.set_faults(3, 1, faults);
+        for partition in 0..PARTITIONS {
+            let leader = cluster.leader(0, DATA, partition).expect("it has one");
+            let request = produce_of(DATA, partition as i32, -1, batch_of(b"x"));
+            cluster.call_within(Span::millis(100), leader, &request, 9);
+        }
+        cluster.until("it is replaced", |cluster| {
+            clients.step(cluster);
+            held_by(cluster, 3) == 0
+        });
+        cluster.advance(Span::seconds(12));
+
+        let known = known(&mut cluster);
+        assert!(known.is_live(NodeId(3)) && known.is_storage_offline(NodeId(3), ShardId(1)));
+        assert!(known.sets_with_partitions().all(|it| it.in_sync.len() == 3));
+        // The connections land on both shards.
+        (0..8).for_each(|_| assert_eq!(holds(&mut cluster, 3), [""; 0]));
+        cluster.kill(3);
+        cluster.clear_disk_faults(3);
+        cluster.boot(3);
+        cluster.until("the cordon ends", |it| !has_dead_node(it));
+        cluster.until_healthy();
+        clients.make_progress(&mut cluster);
+        clients.check_on_replicas(&mut cluster);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use super::elections::{with_configs, write};
+use super::planted::check;
 use simulator::broker::{batch_of, produce_of};
 use thalweg_base::Span;
 use thalweg_runtime::sim::LinkSpeed;
@@ -73,4 +74,50 @@ fn a_shutdown_and_a_preferred_election_lose_no_acks_1_record() {
     for seed in 1..=3 {
         assert_eq!(lost_in_a_restart(seed), [0, 0], "seed {seed}");
     }
+}
+
+/// Stops the leader after a burst that the `slow` followers need `seconds` to receive. Returns
+/// whether records are lost, and whether another replica led within 3 s.
+fn stop_beside(seed: u64, slow: &[usize], seconds: u64) -> (bool, bool) {
+    let (mut cluster, leader) = (with_configs(seed, 1, &[&[2, 3, 4]], &[]), REPLICAS[0]);
+    let speed = LinkSpeed {
+        bytes_per_second: Some(20_000),
+        ..LinkSpeed::default()
+    };
+    (slow.iter()).for_each(|to| cluster.net.set_link(leader, *to, speed));
+    let values = Vec::from_iter((0..5 * seconds).map(|it| format!("{it:4000}").into_bytes()));
+    for value in &values {
+        let response = cluster.call(leader, &produce_of(TOPIC, 0, 1, batch_of(value)), 9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    let start = cluster.net.now();
+    cluster.stop(leader);
+    cluster.until("another replica leads", |it| {
+        it.leader(0, TOPIC, 0).is_some_and(|node| node != leader)
+    });
+    let is_prompt = cluster.net.now().since(start) < Span::seconds(3);
+    cluster.until("it has stopped", |it| !it.is_up(leader));
+    (slow.iter()).for_each(|to| cluster.net.set_link(leader, *to, LinkSpeed::default()));
+    cluster.boot(leader);
+    cluster.until_healthy();
+    write(&mut cluster, 0, "last");
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    let stored = cluster.values_on_disk(leader, stream);
+    (!stored.starts_with(&values), is_prompt)
+}
+
+#[test]
+fn a_shutdown_beside_a_slow_follower_is_prompt_and_loses_no_acks_1_record() {
+    let outcomes = [(false, true), (true, false)];
+    check("a stop waits for all followers", outcomes, || {
+        stop_beside(4, &[3], 20)
+    });
+    assert_eq!(stop_beside(5, &[4], 20), (false, true));
+}
+
+#[test]
+fn a_shutdown_waits_for_the_first_of_two_slow_followers() {
+    assert_eq!(stop_beside(6, &[3, 4], 5), (false, false));
 }

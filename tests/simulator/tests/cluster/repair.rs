@@ -12,6 +12,9 @@ use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_journal::StreamId;
 use thalweg_runtime::sim::logged;
 use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::DISK_USE;
+use thalweg_wire::disk_use::DiskReport;
+use thalweg_wire::messages::DescribeLogDirsRequest;
 
 /// A byte position in a write group's header, where damage also loses the group's rows. `IN_BATCH`
 /// is one in its first batch.
@@ -32,6 +35,16 @@ fn with_values(seed: u64) -> (Cluster, usize) {
 }
 
 /// Each node in turn loses the last record; with a damaged header, that is a lost tail.
+/// Returns the reason and the message of each fault that a node reports to the status.
+fn faults(cluster: &mut Cluster, node: usize) -> Vec<String> {
+    let request = DescribeLogDirsRequest::default();
+    let request = request.with_unknown_tagged_field(DISK_USE, Default::default());
+    let json = &cluster.call(node, &request, 4).unknown_tagged_fields[&DISK_USE];
+    let report: DiskReport = serde_json::from_slice(json).expect("a report");
+    let faults = report.faults.iter();
+    Vec::from_iter(faults.map(|it| format!("{}: {}", it.reason, it.message)))
+}
+
 #[test]
 fn three_disks_with_different_damage_repair_each_other_and_truncate_nothing() {
     for at in [IN_BATCH, IN_HEADER] {
@@ -116,6 +129,8 @@ fn a_range_that_no_replica_has_is_one_reported_gap_and_a_new_replica_catches_up_
         assert_eq!(fetch(0).1.len(), 2);
         assert_eq!(fetch(2).0, ErrorCode::CorruptMessage.code());
         assert_eq!(fetch(3).1.len(), 4);
+        let lost = format!("lost_records: has damaged records in {TOPIC}-0 at 2 to 2");
+        assert_eq!(faults(&mut cluster, replaced), [lost]);
     }
 }
 
@@ -138,8 +153,11 @@ fn while_the_only_good_copy_is_away_readers_retry_and_the_replica_set_takes_writ
 
     let fetched = cluster.fetch_from_leader(leader, 5).expect("an answer");
     assert_eq!(fetched.0, ErrorCode::NotLeaderOrFollower.code());
+    let damaged = format!("damaged_records: has damaged records in {TOPIC}-0 at 5 to 5");
+    assert_eq!(faults(&mut cluster, leader), [damaged]);
     cluster.boot(away);
     cluster.until_repaired();
+    assert_eq!(faults(&mut cluster, leader), [""; 0]);
     let more = ["missed by one", "the last", "without the good copy"];
     cluster.check_everywhere(&[&VALUES[..], &more].concat());
 }

@@ -1,5 +1,6 @@
 //! Runs in which the controller replaces a node after a short delay, during all other faults.
-//! Afterwards one node stays down, and returns at some step of its replacement.
+//! Afterwards one node stays down or loses a second disk, and returns at some step of its
+//! replacement.
 
 use super::faults::restart;
 use super::features::Feature;
@@ -9,12 +10,18 @@ use super::scenario::pick;
 use super::sim::Sim;
 use crate::cluster::balance::request_of;
 use thalweg_base::random::Random;
-use thalweg_base::{NodeId, Span};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::balance::{BalanceRequest, DEAD_NODE_KEY};
 use thalweg_cluster::{Metadata, MetadataVersion};
+use thalweg_runtime::sim::DiskFaults;
 
 pub const DURING_OUTAGE: &str = "a node is replaced while another is down";
 pub const STAYS_DEAD: &str = "a node that has returned stays dead";
+pub const NOT_REPLACED: &str = "a dead node is not replaced";
+pub const KEEPS_VOTE: &str = "a replaced node keeps its vote";
+
+pub const DISK_FAILS: &str = "dead node: runs on with a failed disk";
+pub const PARTLY_REPLACED: &str = "dead node: keeps only the replicas that cannot move";
 
 const CORDONED: &str = "dead node: cordoned by the controller";
 const REPLACED: &str = "dead node: has no replicas left";
@@ -44,6 +51,19 @@ enum Step {
     Replaced,
 }
 
+impl Step {
+    fn is_reached(self, known: &Metadata, node: NodeId) -> bool {
+        let is_dead = known.roster().dead.contains(&node);
+        match self {
+            _ if !can_be_replaced(known, node) => true,
+            Self::Fenced => true,
+            Self::Cordoned => is_dead,
+            Self::Moving => is_dead && (is_moving_from(known, node) || !holds(known, node)),
+            Self::Replaced => is_dead && !holds(known, node),
+        }
+    }
+}
+
 fn holds(known: &Metadata, node: NodeId) -> bool {
     let mut places = known.topics().flat_map(|topic| topic.partitions());
     places.any(|place| known.holds(node, place))
@@ -53,16 +73,22 @@ fn is_moving_from(known: &Metadata, node: NodeId) -> bool {
     (known.sets_with_partitions()).any(|set| set.removing().contains(&node))
 }
 
-/// Returns true if each partition of a node that is down has a leader, and a broker to move to.
+/// Returns true if a node that is down has a replica that can be copied, and a broker to move to.
+fn has_movable_replica(known: &Metadata, node: NodeId) -> bool {
+    let mut sets = (known.sets_with_partitions()).filter(|set| set.nodes.contains(&node));
+    sets.any(|set| {
+        let is_source = |it| !known.is_storage_offline(it, set.shard_on(it));
+        let target = set.target();
+        set.leader.is_some_and(is_source)
+            && (!target.contains(&node) || target.len() < known.brokers().count())
+    })
+}
+
+/// Returns true if the controller must list a node that is down as dead, or has done so.
 fn can_be_replaced(known: &Metadata, node: NodeId) -> bool {
-    let places = known.topics().flat_map(|topic| topic.partitions());
-    let mut places = places.filter(|place| known.holds(node, *place));
     known.supports(MetadataVersion::Tiering)
         && known.roster().cordoned.is_empty()
-        && places.all(|place| {
-            let set = place.set.and_then(|set| known.set(set));
-            set.is_some_and(|set| set.leader.is_some() && set.nodes.len() < known.brokers().count())
-        })
+        && (has_movable_replica(known, node) || !holds(known, node))
 }
 
 impl Sim {
@@ -91,7 +117,11 @@ impl Sim {
             // A step can span many changes, so only a node that was down throughout counts.
             let was_down = |other: &NodeId| {
                 let since = earlier.fenced_since(*other);
-                since.is_some() && since == known.fenced_since(*other) && holds(&known, *other)
+                let is_emptied = match known.roster().dead.contains(other) {
+                    true => !has_movable_replica(&known, *other),
+                    false => !holds(&known, *other),
+                };
+                since.is_some() && since == known.fenced_since(*other) && !is_emptied
             };
             let mut others = known.brokers().filter(|other| *other != node);
             if let Some(other) = others.find(|it| was_down(it) && holds(earlier, *it)) {
@@ -124,9 +154,14 @@ impl Run {
             "dead node: dies",
             format_args!("node {victim}, until {step:?}"),
         );
+        if self.fail_second_disk(victim, &mut random.fork(0)) {
+            self.until(NOT_REPLACED, |run| step.is_reached(&run.sim.metadata, node))?;
+        }
         self.sim.cluster.kill(victim);
+        self.sim.cluster.clear_disk_faults(victim);
         self.until_fenced(victim)?;
         self.until_step(node, step)?;
+        self.check_vote_ends(node)?;
 
         let is_cordoned = self.interfere(node, random)?;
         let known = &self.sim.metadata;
@@ -146,26 +181,57 @@ impl Run {
         Some(())
     }
 
-    fn until_step(&mut self, node: NodeId, step: Step) -> Option<()> {
-        let is_reached = |sim: &mut Sim| {
-            let known = &sim.metadata;
-            let is_dead = known.roster().dead.contains(&node);
-            match step {
-                _ if !can_be_replaced(known, node) => true,
-                Step::Fenced => true,
-                Step::Cordoned => is_dead,
-                Step::Moving => is_dead && (is_moving_from(known, node) || !holds(known, node)),
-                Step::Replaced => is_dead && !holds(known, node),
-            }
-        };
-        if self.sim.scenario.has_healthy_disks() {
-            return self.until("a dead node is not replaced", |run| {
-                is_reached(&mut run.sim)
-            });
+    /// Makes another disk than the first fail, in some runs. Returns true if the node reports it.
+    fn fail_second_disk(&mut self, victim: usize, random: &mut Random) -> bool {
+        let (scenario, node) = (&self.sim.scenario, NodeId(victim as u16));
+        // A failed write loses the unflushed records of a relaxed topic.
+        let may_fail = scenario.has(Feature::DiskFaults)
+            && scenario.disk_loss == DiskLoss::None
+            && !scenario.has(Feature::RelaxedTopics);
+        let shards = self.sim.metadata.shard_count(node) as u64;
+        if !may_fail || shards < 2 || random.one_in(3) {
+            return false;
         }
-        // A move waits if the dead node may have the only intact copy of a record.
-        self.wait_for(Span::seconds(5), is_reached);
+        let shard = 1 + random.below(shards - 1) as u16;
+        let faults = DiskFaults {
+            write_error: 1,
+            ..DiskFaults::NONE
+        };
+        self.sim.cluster.set_faults(victim, shard, faults);
+        // The workload may not write to that shard.
+        let has_failed = self.wait_for(Span::seconds(1), |sim| {
+            sim.metadata.is_storage_offline(node, ShardId(shard))
+        });
+        if has_failed {
+            let detail = format_args!("node {victim}, shard {shard}");
+            self.sim.event(DISK_FAILS, detail);
+        }
+        has_failed
+    }
+
+    fn until_step(&mut self, node: NodeId, step: Step) -> Option<()> {
+        if self.sim.scenario.has_healthy_disks() {
+            self.until(NOT_REPLACED, |run| step.is_reached(&run.sim.metadata, node))?;
+        } else {
+            // A move waits if the dead node may have the only intact copy of a record.
+            self.wait_for(Span::seconds(5), |sim| step.is_reached(&sim.metadata, node));
+        }
+        let known = &self.sim.metadata;
+        if known.roster().dead.contains(&node) && !has_movable_replica(known, node) {
+            let is_partly = holds(known, node);
+            self.sim.tally.add(PARTLY_REPLACED, is_partly.into());
+        }
         Some(())
+    }
+
+    /// Checks that a dead node loses its vote, if three other nodes have one.
+    fn check_vote_ends(&mut self, node: NodeId) -> Option<()> {
+        let other = (0..self.sim.cluster.nodes).find(|it| self.sim.is_live(*it))?;
+        self.until(KEEPS_VOTE, |run| {
+            let voters = run.sim.cluster.voters(other);
+            let is_dead = run.sim.metadata.roster().dead.contains(&node);
+            !is_dead || voters.len() <= 3 || !voters.contains(&node.0)
+        })
     }
 
     /// Draws what else happens while the node is down. Returns true if the operator cordons it.
@@ -190,9 +256,8 @@ impl Run {
             self.until("a replica does not return to the ISR", |run| {
                 let mut sets = run.sim.metadata.sets_with_partitions();
                 sets.all(|set| {
-                    set.former()
-                        .iter()
-                        .all(|it| *it == node || set.is_in_sync(*it))
+                    let mut former = set.former().into_iter();
+                    set.leader.is_none() || former.all(|it| it == node || set.is_in_sync(it))
                 }) || !can_be_replaced(&run.sim.metadata, node)
             })?;
         }

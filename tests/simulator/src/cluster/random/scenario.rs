@@ -183,10 +183,10 @@ impl Scenario {
         };
         let factor = pick(random, &[1, 2, 3, 3, 3, 4, 5]);
         let brokers = (self.nodes() - self.controllers) as i16;
-        // A single partition with one replica, or with all, prevents the replacement of a node.
+        // A dead node keeps a partition that has one replica, or one on every broker.
         if self
             .stream_of(Feature::DeadNodes)
-            .is_some_and(|mut it| !it.fork(2).one_in(5))
+            .is_some_and(|mut it| it.fork(2).one_in(2))
         {
             let min = min.max(2);
             return factor.clamp(min, min.max(brokers - 1));

@@ -5,6 +5,7 @@ mod coverage;
 mod little_memory;
 mod operator;
 mod outline;
+mod replacement;
 mod stored;
 
 pub use simulator::cluster::random::*;

@@ -1,4 +1,5 @@
-//! Checks that a healthy cluster loses no `acks=1` record when its leaders change.
+//! Checks that a healthy cluster loses no `acks=1` record when its leaders change, even
+//! beside a slow follower.
 
 use super::super::super::clients::{ClientChannel, RequestState};
 use super::super::super::logins::SUPER_USER;
@@ -12,16 +13,23 @@ use thalweg_base::random::Random;
 use thalweg_runtime::sim::LinkSpeed;
 use thalweg_wire::messages::ElectLeadersRequest;
 
-const LOST: &str = "a healthy cluster loses an acks=1 record";
+pub const LOST: &str = "a healthy cluster loses an acks=1 record";
 
 const LEADER_CHANGED: &str = "operator: acks=1 producer follows a planned leader change";
-pub const EVENTS: &[&str] = &[LEADER_CHANGED];
+const SLOW_FOLLOWER: &str = "operator: planned stop beside a slow follower";
+pub const EVENTS: &[&str] = &[LEADER_CHANGED, SLOW_FOLLOWER];
+
+/// A slow follower needs 13 s for this burst, which is longer than any shutdown.
+const BURST_RECORDS: usize = 64;
+const BURST_RECORD_BYTES: usize = 4_000;
+const SLOW_BYTES_PER_SECOND: u64 = 20_000;
 
 /// A producer that stays with a leader until that refuses a record.
 pub struct AcksOneWriter {
     partition: PartitionId,
     client: ClientChannel,
     in_flight: RecordId,
+    record_bytes: usize,
     /// The node, offset and id of each acknowledged record.
     acknowledged: Vec<(usize, i64, RecordId)>,
 }
@@ -30,7 +38,8 @@ impl AcksOneWriter {
     pub fn step(&mut self, sim: &mut Sim) -> Option<()> {
         let node = self.client.node.or(sim.leader(self.partition))?;
         self.client.node = Some(node);
-        let new = (!self.client.is_waiting()).then(|| sim.new_record(self.partition, 0));
+        let new = || sim.new_record(self.partition, self.record_bytes);
+        let new = (!self.client.is_waiting()).then(new);
         let request = || {
             let (record, request) = new.expect("no request is in flight");
             self.in_flight = record;
@@ -63,6 +72,7 @@ impl Run {
             partition: id,
             client: ClientChannel::new(random.fork(0)).with_user(SUPER_USER),
             in_flight: 0,
+            record_bytes: 0,
             acknowledged: Vec::new(),
         });
         for _ in 0..3 {
@@ -94,9 +104,43 @@ impl Run {
             );
             self.advance(Span::millis(200));
         }
+        self.stop_beside_slow_follower(id, random)?;
         let mut writer = self.writer.take()?;
         writer.client.disconnect(&mut self.sim.cluster);
         self.check_acks_one(&writer)
+    }
+
+    /// Stops the leader while one follower is far behind, and another has all records.
+    fn stop_beside_slow_follower(&mut self, id: PartitionId, random: &mut Random) -> Option<()> {
+        let (set, leader) = (self.sim.set(id)?, self.sim.leader(id)?);
+        if set.in_sync.len() < 3 || !self.sim.can_spare(leader) {
+            return Some(());
+        }
+        let followers = set.in_sync.iter().map(|node| usize::from(node.0));
+        let slow = pick(
+            random,
+            &Vec::from_iter(followers.filter(|it| *it != leader)),
+        );
+        let speed = LinkSpeed {
+            bytes_per_second: Some(SLOW_BYTES_PER_SECOND),
+            ..LinkSpeed::default()
+        };
+        self.sim.cluster.net.set_link(leader, slow, speed);
+        let writer = self.writer.as_mut()?;
+        writer.record_bytes = BURST_RECORD_BYTES;
+        let goal = writer.acknowledged.len() + BURST_RECORDS;
+        self.until("an acks=1 producer waits for a follower", |run| {
+            (run.writer.iter()).all(|it| it.acknowledged.len() >= goal)
+        })?;
+        self.writer.as_mut()?.record_bytes = 0;
+
+        let detail = format_args!("node {leader}, beside {slow}");
+        self.sim.event(SLOW_FOLLOWER, detail);
+        self.sim.cluster.stop(leader);
+        self.until("a node does not stop", |run| !run.sim.cluster.is_up(leader))?;
+        self.heal()?;
+        self.advance(Span::millis(200));
+        Some(())
     }
 
     fn check_acks_one(&mut self, writer: &AcksOneWriter) -> Option<()> {
