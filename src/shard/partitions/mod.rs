@@ -13,7 +13,6 @@ mod append_times;
 mod budget;
 mod compaction;
 pub mod damage;
-mod faults;
 mod fetch;
 pub mod high_watermarks;
 mod offsets;
@@ -126,7 +125,7 @@ pub struct ReplicaManager {
     pub retention: Retention,
     /// Damaged records that were logged already.
     pub reported_damage: ReportedDamage,
-    pub fault_monitor: faults::FaultMonitor,
+    pub fault_monitor: query::FaultMonitor,
     /// Completed journal reads for follower catch-up.
     pub follower_reads: Vec<ReadDone>,
     pub(super) compactor: Compactor,
@@ -170,7 +169,7 @@ impl ReplicaManager {
             has_more_to_answer: false,
             budget: Budget::default(),
             failed: false,
-            fault_monitor: faults::FaultMonitor::default(),
+            fault_monitor: query::FaultMonitor::default(),
             full: false,
             logged_evictions: (EvictedProducers::default(), Ticks(0)),
             is_isolated: false,

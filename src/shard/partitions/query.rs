@@ -1,6 +1,8 @@
 //! Queries about a partition's state, answered from memory or after a search of the journal; and
 //! DeleteRecords, answered once it is durable.
 
+mod faults;
+
 use std::collections::VecDeque;
 
 use crate::message::{PartitionQuery, QueryPart, QueryResult, ShardQuery};
@@ -14,6 +16,8 @@ use thalweg_wire::disk_use::DiskUse;
 
 use super::ReplicaManager;
 use super::acks::ReplyId;
+
+pub use faults::FaultMonitor;
 
 /// The maximum number of copies in one page of `PartitionQuery::ListSetAside`.
 const LISTED_MAX: usize = 500;

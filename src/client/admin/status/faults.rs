@@ -100,18 +100,18 @@ mod tests {
 
     #[test]
     fn a_fault_of_any_reason_fails_the_check_and_is_shown_with_its_remedy() {
-        let status = status_with(Fault::new("of_a_later_release", "is unwell", "Mend it."));
+        let status = status_with(Fault::new("of_a_later_release", "is slow", "Fix it."));
 
         let (text, json) = (status.to_string(), status.to_json());
 
-        assert_eq!(status.problems(), ["node 2 is unwell"]);
-        assert!(text.contains("\nNode 2 is unwell. Mend it.\n"), "{text}");
-        assert_eq!(json["nodes"][1]["faults"][0]["remedy"], "Mend it.");
+        assert_eq!(status.problems(), ["node 2 is slow"]);
+        assert!(text.contains("\nNode 2 is slow. Fix it.\n"), "{text}");
+        assert_eq!(json["nodes"][1]["faults"][0]["remedy"], "Fix it.");
         assert_eq!(json["nodes"][1]["has_store_fault"], false);
     }
 
     #[test]
-    fn the_json_tells_a_fault_of_the_store_from_a_problem_of_the_replicas() {
+    fn the_json_distinguishes_a_fault_of_the_store_from_a_problem_of_the_replicas() {
         let mut status = status_with(Fault::new("remote_store", "lacks the store", ""));
         let alone = status.to_json();
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::ReplicaManager;
 use crate::message::{DamagedPartition, ShardFaults};
+use crate::partitions::ReplicaManager;
 use thalweg_base::{Span, Ticks};
 use thalweg_journal::{Journal, Sequence, StreamId};
 use thalweg_log::{Offset, RepairStatus};
