@@ -441,7 +441,7 @@ pub const CONNECTIONS_PER_SHARD_MAX: usize = 15_000;
 /// per shard; with 256, 0.84 (`benches/mesh_hop`).
 pub const REQUESTS_PER_CONNECTION_MAX: usize = 256;
 
-/// A connection that has not sent one complete request after this time is closed.
+/// A connection that has not completed TLS and SASL after this time is closed.
 pub const HANDSHAKE_WAIT: Span = Span::seconds(10);
 
 /// A connection that is idle for this long is closed (`connections.max.idle.ms`).

@@ -347,7 +347,6 @@ class Load:
         """Checks that producers with several large requests in flight wait for memory."""
         def produce(connection):
             try:
-                # The first request must arrive within 10 s.
                 connection.call(API_VERSIONS)
                 responses = connection.call_all([request] * 3)
             except ConnectionError:
