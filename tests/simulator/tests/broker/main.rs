@@ -14,6 +14,7 @@ mod disabled_apis;
 mod durable;
 mod epochs;
 mod error_messages;
+mod faults;
 mod fetch;
 mod group_configs;
 mod group_kinds;
