@@ -99,6 +99,12 @@ impl Tiering {
         (self.store).start(Purpose::StoreIdentity(name), op, context.now);
     }
 
+    /// Returns whether this shard probes the store, and has not found the identity object in it.
+    pub fn is_store_unverified(&self) -> bool {
+        let identity = &self.identity;
+        self.settings.probes_store && identity.name.is_some() && identity.read_at.is_none()
+    }
+
     pub(super) fn on_identity_stored(&mut self, name: TierId, is_stored: bool) {
         if is_stored && self.identity.name.is_none() {
             self.identity.stored = Some(name);

@@ -310,7 +310,8 @@ fn the_check_and_the_console_name_a_mistyped_bucket() {
 
     wait_for("the cause", || {
         let (code, text) = command(&broker, "cluster status --check");
-        (code == Some(1) && text.contains("not the cluster's bucket")).then_some(())
+        assert_eq!(code, Some(1), "{text}");
+        text.contains("not the cluster's bucket").then_some(())
     });
     let report = get(console, "/api/v1/cluster").expect("it responds").1;
     let report: Value = serde_json::from_str(&report).expect("JSON");

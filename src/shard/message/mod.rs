@@ -423,9 +423,14 @@ pub enum PartitionQuery {
     /// Deletes the copy in the queried stream.
     DeleteSetAside,
     /// What the shard's journal uses its disk for, and its faults. The queried stream is ignored.
-    DiskUse {
-        is_standalone: bool,
-    },
+    DiskUse(FaultQuery),
+}
+
+/// What a shard must know about its node to find its faults.
+#[derive(Clone, Copy, Debug)]
+pub struct FaultQuery {
+    pub is_standalone: bool,
+    pub has_tiered_topics: bool,
 }
 
 /// The result of a query, by its kind.

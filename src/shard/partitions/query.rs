@@ -151,10 +151,10 @@ impl ReplicaManager {
                     has_former_replicas: !partitions.next_former_replicas(1).is_empty(),
                 })
             }
-            PartitionQuery::DiskUse { is_standalone } => Ok(QueryResult::DiskUse {
+            PartitionQuery::DiskUse(query) => Ok(QueryResult::DiskUse {
                 used: disk_use_of(&self.journal),
                 is_full: self.journal.is_full(),
-                faults: Box::new(self.faults(is_standalone, now.ticks)),
+                faults: Box::new(self.faults(query, now.ticks)),
             }),
             PartitionQuery::DeleteSetAside => {
                 let token = Some(self.acks.next_token());

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::machine::Shard;
-use crate::message::{DamagedPartition, PartitionQuery, QueryResult, RequestContext};
+use crate::message::{DamagedPartition, FaultQuery, PartitionQuery, QueryResult, RequestContext};
 use thalweg_cluster::Metadata;
 use thalweg_journal::StreamId;
 use thalweg_wire::ErrorCode;
@@ -29,9 +29,11 @@ impl Shard {
     pub(super) fn describe_disk_use(&mut self, context: RequestContext) {
         let mut call = QueryCall::new(context, QueryKind::DiskUse);
         call.topic(TopicName::default());
-        let is_standalone = self.cluster.is_none();
+        let query = PartitionQuery::DiskUse(FaultQuery {
+            is_standalone: self.cluster.is_none(),
+            has_tiered_topics: (self.metadata.image()).is_some_and(Metadata::has_tiered_topics),
+        });
         for shard in &self.config.shards {
-            let query = PartitionQuery::DiskUse { is_standalone };
             call.part(0, Ok((*shard, query_of(StreamId::METADATA, query))));
         }
         self.query(call);

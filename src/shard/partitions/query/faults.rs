@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::message::{DamagedPartition, ShardFaults};
+use crate::message::{DamagedPartition, FaultQuery, ShardFaults};
 use crate::partitions::ReplicaManager;
 use thalweg_base::{Span, Ticks};
 use thalweg_journal::{Journal, Sequence, StreamId};
@@ -20,6 +20,7 @@ const DAMAGED_MAX: usize = 1_000;
 
 const REPLACE_DISK: &str = "Check the device (dmesg, smartctl), and restart the node. If the disk \
     is broken, follow 'Replace a disk' in the manual.";
+const TEST_STORE: &str = "If that lasts, 'thalweg doctor' tests the store.";
 const MORE_MEMORY: &str = "Its log names the limit. Reuse producers, delete old records, or \
     restart the node with a higher memory limit.";
 
@@ -76,7 +77,7 @@ impl FaultMonitor {
 }
 
 impl ReplicaManager {
-    pub(super) fn faults(&mut self, is_standalone: bool, now: Ticks) -> ShardFaults {
+    pub(super) fn faults(&mut self, query: FaultQuery, now: Ticks) -> ShardFaults {
         let (mut faults, monitor) = (Vec::new(), &mut self.fault_monitor);
         if self.failed {
             faults.push(Fault::new("failed_disk", "has a failed disk", REPLACE_DISK));
@@ -88,13 +89,19 @@ impl ReplicaManager {
             let message = "refuses new producers or transactions for lack of memory";
             faults.push(Fault::new("producer_memory", message, MORE_MEMORY));
         }
-        let damaged = match is_standalone {
+        let damaged = match query.is_standalone {
             true => monitor.standalone_damage(&mut self.journal),
             false => self.tracked_damage(),
         };
         // These two only delay uploads. Any other hold concerns the store or its objects.
         let mut holds = self.tiering.holds(now);
         holds.retain(|hold, _| !matches!(hold, Hold::IndexMemory | Hold::Records));
+        let is_unverified = query.has_tiered_topics && self.tiering.is_store_unverified();
+        if is_unverified && !holds.contains_key(&Hold::Store) {
+            // A rolling restart must not go on before a wrong URL or credential has shown.
+            let message = "has not reached the object store yet";
+            faults.push(Fault::new("remote_store_unverified", message, TEST_STORE));
+        }
         let message = "has a fault in the object store";
         let fault = |(hold, text): (Hold, String)| Fault::new(hold.reason(), message, text);
         faults.extend(holds.into_iter().map(fault));
