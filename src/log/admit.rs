@@ -2,7 +2,7 @@
 //! offsets, leader epoch and timestamps.
 
 use super::config::TopicConfig;
-use super::decompression::{Decompression, cause_of};
+use super::decompression::{Decompression, cause_of, start_walk};
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::ProducerBatch;
@@ -21,9 +21,9 @@ pub(super) const CONTROL_BIT: i16 = 0x20;
 /// An attribute bit used only in journal notes, never in batches: the marker is a commit.
 const COMMITS_BIT: i16 = 0x4000;
 
-/// The maximum age up to which a compressed batch's `max_timestamp` is trusted. Some clients set it
-/// wrongly: kafkajs ignores records that default to the current time, and kafka-go uses the last
-/// record's. Their batches may be indexed too early, but by no more than this.
+/// The maximum age up to which a compressed batch's `max_timestamp` is trusted, if validation is
+/// off. Some clients set it wrongly: kafkajs ignores records that default to the current time, and
+/// kafka-go uses the last record's. Their batches may be indexed too early, by at most this.
 const STATED_TIME_AGE_MS_MAX: i64 = 60_000;
 
 /// The largest record timestamp of a batch, as established by validation.
@@ -38,7 +38,7 @@ pub(super) enum MaxTimestamp {
 }
 
 /// Validates a batch against its topic's configuration: `max.message.bytes`, then the records,
-/// unless they are compressed and need no inspection. Adds the decompressed bytes to `work`.
+/// unless they are validated already or need no inspection. Adds the decompressed bytes to `work`.
 /// Returns `None` if it needs another turn; the next call resumes from `check`.
 pub(super) fn admit(
     config: &TopicConfig,
@@ -53,8 +53,13 @@ pub(super) fn admit(
         return Err(LogError::ClaimsAppendTime);
     }
     let must_be_walked = batch.codec == Codec::None || inspects_records(config);
-    if !must_be_walked && is_credible(config, header, now) {
-        return Ok(Some(MaxTimestamp::Stated));
+    if batch.codec != Codec::None {
+        if let Some(latest) = validated_latest(config, batch, now) {
+            return Ok(Some(MaxTimestamp::Found(latest)));
+        }
+        if !must_be_walked && is_credible(config, header, now) {
+            return Ok(Some(MaxTimestamp::Stated));
+        }
     }
     // If the configuration has changed since, all records are checked again.
     let begun = check.as_mut().filter(|begun| begun.config == *config);
@@ -79,8 +84,21 @@ pub(super) fn check_size(batch: &CheckedBatch, max: u64) -> Result<(), LogError>
 
 /// Returns whether the topic requires decompressing records, whatever the batch header says.
 fn inspects_records(config: &TopicConfig) -> bool {
-    let checks_times = !uses_append_time(config) && config.timestamp_before_max_ms < i64::MAX;
-    config.cleanup.compact || config.checks_compressed || checks_times
+    config.checks_compressed || config.cleanup.compact || refuses_old_records(config)
+}
+
+fn refuses_old_records(config: &TopicConfig) -> bool {
+    !uses_append_time(config) && config.timestamp_before_max_ms < i64::MAX
+}
+
+/// Returns the largest record timestamp, if an earlier validation proves all that the topic
+/// requires.
+fn validated_latest(config: &TopicConfig, batch: &CheckedBatch, now: WallMs) -> Option<i64> {
+    let validated = batch.validated?;
+    let latest = validated.latest(&batch.header);
+    let [_, latest_max] = timestamp_limits(config, now);
+    let has_keys = validated.has_keys || !config.cleanup.compact;
+    (has_keys && latest <= latest_max && !refuses_old_records(config)).then_some(latest)
 }
 
 fn uses_append_time(config: &TopicConfig) -> bool {
@@ -164,8 +182,7 @@ fn start_check(
         key: config.cleanup.compact,
         times: timestamp_limits(config, now),
     };
-    let walk = Walk::new(batch, wanted, work.bytes_max);
-    let mut walk = walk.map_err(|_| LogError::InvalidRecord)?;
+    let mut walk = start_walk(batch, wanted, work.bytes_max).ok_or(LogError::InvalidRecord)?;
     let mut invalid = Vec::new();
     let outcome = step(&mut walk, &wanted, &mut invalid, batch, work);
     if outcome == Ok(None) || invalid.len() > 1 {

@@ -1,7 +1,7 @@
 //! The limit on the decompressed size of a batch, which a broker with little memory lowers.
 
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_wire::batch::{BATCH_HEADER_BYTES, CheckedBatch, Codec, Flaw};
+use thalweg_wire::batch::{BATCH_HEADER_BYTES, CheckedBatch, Codec, Flaw, Walk, Wanted};
 
 /// The zstd window that the decoder accepts with any limit.
 const ZSTD_WINDOW_BYTES: u64 = 8 << 20;
@@ -9,7 +9,8 @@ const ZSTD_WINDOW_BYTES: u64 = 8 << 20;
 /// The limit and the cost of decompression on one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Decompression {
-    /// The decompressed size of a produced batch's records. A power of two, as zstd's limit is.
+    /// The decompressed bytes of a produced batch that may be in memory at once. A power of two, as
+    /// zstd's limit is.
     pub bytes_max: usize,
     /// Decompressed bytes validated by appends since the last `Partitions::take_walked`.
     pub walked: usize,
@@ -22,6 +23,18 @@ impl Default for Decompression {
             walked: 0,
         }
     }
+}
+
+/// Starts the validation of a produced batch, unless its compressed data cannot be valid.
+///
+/// Validation keeps only the codec's window in memory, so `bytes_max` limits all records only if
+/// they need keys. Compaction holds those as a whole.
+pub fn start_walk(batch: &CheckedBatch, wanted: Wanted, bytes_max: usize) -> Option<Walk> {
+    let mut walk = Walk::new(batch, wanted, bytes_max).ok()?;
+    if batch.codec != Codec::None && !wanted.key {
+        walk.allow(BATCH_BYTES_MAX.as_usize());
+    }
+    Some(walk)
 }
 
 /// Returns the limit for a stored batch, given that for a produced one. The records of an

@@ -96,7 +96,7 @@ pub use config::{CleanupPolicy, ConfigError, JointLimit, Overrides, TopicConfig}
 pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
-pub use decompression::stored_bytes_max;
+pub use decompression::{start_walk, stored_bytes_max};
 pub use describe::ProducerFacts;
 pub use disk_plan::{DiskPlan, DiskPlanner, DiskReport};
 pub use disk_retention::{AgeSurvey, DiskLimits, RecordAges};

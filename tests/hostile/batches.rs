@@ -8,7 +8,9 @@ use crate::support::client::{Received, now, produce_request};
 use crate::support::{Client, TIMEOUT, batch_of, wait_for};
 
 const CORRUPT: i16 = 2;
+const TOO_LARGE: i16 = 10;
 const INVALID_RECORD: i16 = 87;
+const UNVALIDATED: [(&str, &str); 1] = [("compression.validation.enable", "false")];
 
 /// Returns the batch with `change` applied to its header and the CRC recomputed.
 pub fn changed(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
@@ -106,7 +108,7 @@ fn bad_batches() -> Vec<(&'static str, i16, Bytes)> {
         ("half a header", CORRUPT, good.slice(..30)),
         ("ten bytes", CORRUPT, good.slice(..10)),
         ("an empty record set", INVALID_RECORD, Bytes::new()),
-        ("2 MiB in a batch", 10, large),
+        ("2 MiB in a batch", TOO_LARGE, large),
         ("a time an hour ahead", 32, future),
     ]
 }
@@ -182,20 +184,22 @@ fn an_error_without_acknowledgement_closes_the_connection_as_kafka_does() {
 }
 
 #[test]
-fn a_decompression_bomb_is_stored_and_its_search_by_time_stays_small() {
+fn a_decompression_bomb_is_stored_only_without_validation_and_its_search_by_time_stays_small() {
     const VALUE_BYTES: usize = 160 << 20;
     let harness = Harness::start("hostile-bomb");
     let mut client = harness.connect();
     let value = vec![0; VALUE_BYTES];
+    client.create_topic("t", 1);
     let before = harness.growth();
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let topic = format!("{codec:?}");
-        client.create_topic(&topic, 1);
+        client.create_topic_with(&topic, 1, &UNVALIDATED);
         let (early, late) = (now() - 1_000, now());
         let bomb = BatchBuilder::new().codec(codec);
         let bomb = bomb.value(early, &value).value(late, b"behind it").build();
         let stored = bomb.len();
         assert!(stored < 1 << 20, "{codec:?}: {stored} bytes");
+        assert_eq!(client.produce("t", 0, Some(bomb.clone())).0, TOO_LARGE);
         assert_eq!(client.produce(&topic, 0, Some(bomb)), (0, 0));
 
         check_search(&mut client, &topic, late);
@@ -231,12 +235,11 @@ fn check_search(client: &mut Client, topic: &str, time: i64) {
 }
 
 #[test]
-fn invalid_compressed_data_is_stored_safely_or_rejected_by_a_validating_topic() {
+fn invalid_compressed_data_is_rejected_or_without_validation_stored_safely() {
     let harness = Harness::start("hostile-codec");
     let mut client = harness.connect();
-    client.create_topic("t", 1);
-    let strict = [("compression.validation.enable", "true")];
-    client.create_topic_with("strict", 1, &strict);
+    client.create_topic_with("t", 1, &UNVALIDATED);
+    client.create_topic("strict", 1);
     let good = BatchBuilder::new()
         .value(now() - 50, b"a")
         .value(now(), b"b")
@@ -245,7 +248,7 @@ fn invalid_compressed_data_is_stored_safely_or_rejected_by_a_validating_topic() 
         let garbage = changed(&good, |header| header.attributes |= codec);
         let refused = client.produce("strict", 0, Some(garbage.clone())).0;
         assert_eq!(refused, INVALID_RECORD, "codec {codec}");
-        // By default the broker does not decompress what it stores; a reader finds out.
+        // The broker does not decompress what it stores here; a reader finds out.
         assert_eq!(client.produce("t", 0, Some(garbage)).0, 0, "codec {codec}");
         let (code, offset) = client.list_offset("t", 0, now() - 1);
         println!("codec {codec}: code {code}, offset {offset}");

@@ -6,6 +6,7 @@ use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord, check_produced, records};
 
 const NOW: WallMs = WallMs(1_000_000_000_000);
+const UNVALIDATED: (&str, &str) = ("compression.validation.enable", "false");
 
 fn config(overrides: &[(&str, &str)]) -> TopicConfig {
     let pair = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
@@ -278,25 +279,54 @@ fn records_without_timestamps_are_indexed_by_append_time() {
 }
 
 #[test]
-fn batches_are_decompressed_only_for_an_old_timestamp_or_if_configured() {
+fn without_validation_batches_are_decompressed_only_for_an_old_timestamp() {
     let cost = |overrides: &[(&str, &str)], time| {
         let mut walked = 0;
         let batch = checked(BatchBuilder::new().codec(Codec::Lz4).value(time, b"v"));
         admit(&config(overrides), &batch, NOW, &mut walked).expect("a good batch");
         walked
     };
-    let strict = [("compression.validation.enable", "true")];
-    let stamping = [("message.timestamp.type", "LogAppendTime")];
+    let stamping = [UNVALIDATED, ("message.timestamp.type", "LogAppendTime")];
 
-    assert_eq!(cost(&[], NOW.0), 0);
-    assert_eq!(cost(&[], NOW.0 - STATED_TIME_AGE_MS_MAX), 0);
-    assert!(cost(&[], NOW.0 - STATED_TIME_AGE_MS_MAX - 1) > 0);
-    assert!(cost(&strict, NOW.0) > 0);
+    assert!(cost(&[], NOW.0) > 0);
+    assert_eq!(cost(&[UNVALIDATED], NOW.0), 0);
+    assert_eq!(cost(&[UNVALIDATED], NOW.0 - STATED_TIME_AGE_MS_MAX), 0);
+    assert!(cost(&[UNVALIDATED], NOW.0 - STATED_TIME_AGE_MS_MAX - 1) > 0);
     assert_eq!(cost(&stamping, 5), 0);
 }
 
 #[test]
-fn a_batch_too_large_to_decompress_uses_append_time_or_fails_strict_validation() {
+fn a_validated_batch_is_decompressed_again_only_for_a_constraint_that_was_not_proved() {
+    let check = |overrides: &[(&str, &str)], key, time: i64| {
+        let record = NewRecord {
+            timestamp: time,
+            key: Some(b"key"),
+            ..NewRecord::default()
+        };
+        let mut batch = checked(BatchBuilder::new().codec(Codec::Lz4).record(record));
+        let wanted = Wanted {
+            key,
+            ..Wanted::ANYTHING
+        };
+        let mut walk = start_walk(&batch, wanted, 1 << 20).expect("a decoder");
+        assert_eq!(walk.walk_until(&batch, usize::MAX), Ok(true));
+        batch.validated = walk.validated();
+        let mut walked = 0;
+        let is_admitted = admit(&config(overrides), &batch, NOW, &mut walked).is_ok();
+        (is_admitted, walked > 0)
+    };
+    let compacted = [("cleanup.policy", "compact")];
+    let recent = [("message.timestamp.before.max.ms", "5")];
+
+    assert_eq!(check(&[], false, NOW.0), (true, false));
+    assert_eq!(check(&compacted, true, NOW.0), (true, false));
+    assert_eq!(check(&compacted, false, NOW.0), (true, true));
+    assert_eq!(check(&[], false, NOW.0 * 2), (false, true));
+    assert_eq!(check(&recent, false, NOW.0 - 6), (false, true));
+}
+
+#[test]
+fn a_batch_too_large_to_decompress_is_refused_or_without_validation_uses_append_time() {
     let value = vec![0; BATCH_BYTES_MAX.as_usize() + 1];
     let batch = checked(BatchBuilder::new().codec(Codec::Zstd).value(5, &value));
     let admit = |config: &TopicConfig| {
@@ -313,7 +343,8 @@ fn a_batch_too_large_to_decompress_uses_append_time_or_fails_strict_validation()
         calls.find(|outcome| *outcome != Ok(None))
     };
 
-    let latest = admit(&config(&[])).expect("an end").expect("a good batch");
+    let latest = admit(&config(&[UNVALIDATED])).expect("an end");
+    let latest = latest.expect("a good batch");
     let latest = latest.expect("all were walked");
     let position = (Offset(0), LeaderEpoch(0));
     let stamped = Stamped::new(&config(&[]), &batch, position, NOW, latest);
@@ -322,7 +353,7 @@ fn a_batch_too_large_to_decompress_uses_append_time_or_fails_strict_validation()
         (NOW.0, 5)
     );
 
-    let strict = admit(&config(&[("compression.validation.enable", "true")]));
+    let strict = admit(&config(&[]));
     let max = BATCH_BYTES_MAX.0;
     assert_eq!(strict, Some(Err(LogError::TooLargeInside { max })));
 }

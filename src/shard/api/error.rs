@@ -82,8 +82,8 @@ const UNDER_MIN_ISR: &str =
     "fewer replicas are in sync than min.insync.replicas; nothing was written";
 const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.insync.replicas \
     since it was written; it becomes visible once there are enough";
-const TOO_MANY_PRODUCERS: &str = "the broker's memory for idempotent producers is used up by \
-    those of the last hour: reuse producers, or raise the broker's memory limit";
+const TOO_MANY_PRODUCERS: &str = "the idempotent producers of the last hour use up the broker's \
+    memory for them, or this partition's limit: reuse producers, or raise the memory limit";
 
 const TOO_MANY_ABORTED: &str = "the broker's memory for aborted transactions is used up: delete \
     the old records of this partition, wait for its compaction, or raise the broker's memory limit";
@@ -272,9 +272,10 @@ impl From<MirrorError> for ApiError {
 /// Returns the error for a batch that is too large to validate or recompress once decompressed.
 fn decompressed_too_large(max: u64) -> ApiError {
     let message = format!(
-        "decompressed, the batch has more than {max} bytes of records, and this topic's \
-         configuration requires validating or recompressing them; below 2 GiB, the limit follows \
-         from the broker's memory"
+        "decompressed, the batch has more than {max} bytes of records, too many to validate or \
+         recompress: send smaller batches, or set compression.validation.enable=false on a topic \
+         that is neither compacted nor recompressed; below 2 GiB, the limit follows from the \
+         broker's memory"
     );
     ApiError::new(ErrorCode::MessageTooLarge, message)
 }

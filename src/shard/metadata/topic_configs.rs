@@ -8,7 +8,7 @@ use thalweg_base::NodeId;
 use thalweg_cluster::cleanup_defaults::{CleanupDefaults, StaticDefaults, cleanup_overrides};
 use thalweg_cluster::{Metadata, Topic};
 use thalweg_log::{ConfigError, ConfigKey, Conversion, Overrides, TopicConfig};
-use thalweg_wire::batch::Codec;
+use thalweg_wire::batch::{Codec, Wanted};
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
 #[derive(Debug)]
@@ -185,6 +185,23 @@ impl TopicConfigs {
             return None;
         }
         self.of(topic).conversion(codec)
+    }
+
+    /// Returns what a connection's core checks in a compressed batch of `topic`, if anything. It
+    /// does not build the effective config: the owner checks whatever else that requires.
+    pub fn early_validation(&self, topic: &Topic) -> Option<Wanted> {
+        let deciding = |key| match topic.overrides.contains_key(key) {
+            true => &*topic.config,
+            false => &*self.plain,
+        };
+        let key = deciding("cleanup.policy").cleanup.compact;
+        let is_on = key || deciding("compression.validation.enable").checks_compressed;
+        // Only the owner checks this limit, and would decompress the batch a second time.
+        let age_max_ms = deciding("message.timestamp.before.max.ms").timestamp_before_max_ms;
+        (is_on && age_max_ms == i64::MAX).then_some(Wanted {
+            key,
+            ..Wanted::ANYTHING
+        })
     }
 }
 

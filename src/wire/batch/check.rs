@@ -5,6 +5,7 @@ use bytes::Bytes;
 use thalweg_base::limits::BATCH_BYTES_MAX;
 
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, batch_crc};
+use super::walk::Validated;
 
 /// The minimum record size: seven one-byte fields, without key, value or headers.
 const RECORD_BYTES_MIN: usize = 7;
@@ -99,6 +100,8 @@ pub struct CheckedBatch {
     pub codec: Codec,
     /// The original batch, exactly `header.size()` bytes.
     pub bytes: Bytes,
+    /// The result of validating the records, if that has been done and they are valid.
+    pub validated: Option<Validated>,
 }
 
 impl CheckedBatch {
@@ -110,6 +113,7 @@ impl CheckedBatch {
             header,
             codec,
             bytes,
+            validated: None,
         })
     }
 
@@ -121,6 +125,7 @@ impl CheckedBatch {
             header,
             codec,
             bytes,
+            validated: None,
         })
     }
 }

@@ -35,7 +35,7 @@ pub use recode::recode;
 pub use records::{Mark, Marks, Record, Records, marks, records};
 pub use thin::{Thinned, bare, thin};
 pub use views::{RecordView, look_at_records};
-pub use walk::{Flaw, Walk, Wanted};
+pub use walk::{Flaw, Validated, Walk, Wanted};
 
 #[cfg(test)]
 mod tests;

@@ -24,10 +24,10 @@ pub fn recode(
     cost: &mut usize,
 ) -> Result<CheckedBatch, Flaw> {
     let plain = plain(batch, bytes_max, cost)?;
-    let max_timestamp = latest(&plain)?;
+    let walk = validate(&plain)?;
     let records = plain.bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     let header = BatchHeader {
-        max_timestamp,
+        max_timestamp: walk.latest(),
         ..plain.header
     };
     let (header, bytes) = pack(header, to, records).ok_or(Flaw::Compression)?;
@@ -35,6 +35,7 @@ pub fn recode(
         header,
         codec: to.codec,
         bytes,
+        validated: walk.validated(),
     })
 }
 
@@ -67,13 +68,14 @@ fn plain(batch: &CheckedBatch, bytes_max: usize, cost: &mut usize) -> Result<Che
         header,
         codec: Codec::None,
         bytes: Bytes::from(bytes),
+        validated: None,
     })
 }
 
-/// Validates the records and returns their max timestamp.
-fn latest(plain: &CheckedBatch) -> Result<i64, Flaw> {
+/// Validates the records, and returns the finished walk.
+fn validate(plain: &CheckedBatch) -> Result<Walk, Flaw> {
     let walk = Walk::new(plain, Wanted::ANYTHING, usize::MAX);
     let mut walk = walk.map_err(|_| Flaw::Decompression)?;
     while !walk.walk_until(plain, usize::MAX)? {}
-    Ok(walk.latest())
+    Ok(walk)
 }

@@ -5,6 +5,7 @@ use std::io::BufRead;
 
 use super::check::{BatchError, CheckedBatch};
 use super::decompress::{self, Stream};
+use super::header::Codec;
 use super::walk::{Flaw, NULL, Tally, decode_length, unzigzag};
 use crate::cursor::Cursor;
 
@@ -21,7 +22,8 @@ pub(super) struct RecordStream {
     stream: Stream,
     /// The remaining allowance of decompressed bytes.
     bytes_left: usize,
-    cost: usize,
+    /// The cost of the bytes that were read one by one.
+    single_cost: usize,
     next: Next,
     /// The zero-based index of the current record.
     record: u32,
@@ -48,10 +50,14 @@ impl RecordStream {
     /// Opens the batch at byte `start`, allowing up to `bytes_max` decompressed bytes.
     pub fn open(batch: &CheckedBatch, start: usize, bytes_max: usize) -> Result<Self, BatchError> {
         let body = batch.bytes.slice(start..);
+        // Kafka refuses these too.
+        if batch.codec == Codec::Lz4 && decompress::has_linked_blocks(&body) {
+            return Err(BatchError::Decompression);
+        }
         Ok(Self {
             stream: decompress::open(batch.codec, body, bytes_max)?,
             bytes_left: bytes_max,
-            cost: 0,
+            single_cost: 0,
             next: Next::Record,
             record: 0,
             time: 0,
@@ -61,20 +67,24 @@ impl RecordStream {
         })
     }
 
-    /// Returns the cost of the bytes read, excluding the per-record and per-header cost in `Tally`.
+    /// Raises the allowance of decompressed bytes, before the first is read.
+    pub fn allow(&mut self, bytes_max: usize) {
+        self.bytes_left = self.bytes_left.max(bytes_max);
+    }
+
+    /// Returns the cost of the bytes decoded, excluding that per record and header in `Tally`.
     pub fn cost(&self) -> usize {
-        self.cost
+        self.single_cost.saturating_add(self.stream.decoded())
     }
 
     /// Validates records until `cost` is reached; see `Walk::walk_until`.
     pub fn walk_until(&mut self, tally: &mut Tally, cost: usize) -> Result<bool, Flaw> {
         loop {
-            let affordable = cost.saturating_sub(self.cost.saturating_add(tally.cost()));
-            if affordable == 0 {
+            if self.cost().saturating_add(tally.cost()) >= cost {
                 return Ok(false);
             }
             if self.to_skip > 0 {
-                self.skip(affordable)?;
+                self.skip()?;
                 continue;
             }
             self.next = match self.next {
@@ -161,8 +171,8 @@ impl RecordStream {
         }
     }
 
-    fn skip(&mut self, max: usize) -> Result<(), Flaw> {
-        let skipped = self.buffer()?.len().min(self.to_skip).min(max);
+    fn skip(&mut self) -> Result<(), Flaw> {
+        let skipped = self.buffer()?.len().min(self.to_skip);
         if skipped == 0 {
             return Err(self.malformed());
         }
@@ -193,9 +203,8 @@ impl RecordStream {
         let malformed = self.malformed();
         self.left = self.left.checked_sub(1).ok_or(malformed)?;
         let byte = *self.buffer()?.first().ok_or(malformed)?;
-        self.stream.consume(1);
-        self.cost = self.cost.saturating_add(SINGLE_BYTE_COST);
-        self.count(1)?;
+        self.single_cost = self.single_cost.saturating_add(SINGLE_BYTE_COST);
+        self.consume(1)?;
         Ok(byte)
     }
 
@@ -206,11 +215,6 @@ impl RecordStream {
 
     fn consume(&mut self, bytes: usize) -> Result<(), Flaw> {
         self.stream.consume(bytes);
-        self.cost = self.cost.saturating_add(bytes);
-        self.count(bytes)
-    }
-
-    fn count(&mut self, bytes: usize) -> Result<(), Flaw> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Flaw::TooLarge)?;
         Ok(())
     }

@@ -138,16 +138,16 @@ fn concatenated_zstd_frames_are_read_as_one_stream() {
 }
 
 #[test]
-fn empty_blocks_and_legacy_frames_are_rejected() {
+fn runs_of_empty_blocks_and_legacy_frames_are_rejected() {
     let batch = batch_of(1);
     let packed = |codec| {
         let batch = BatchBuilder::new().codec(codec).value(1_000, b"value");
         batch.build().slice(61..)
     };
     let (snappy, zstd) = (packed(Codec::Snappy), packed(Codec::Zstd));
-    // An empty block before the first, an empty frame, a legacy frame of the record's 12 bytes.
-    let block = [&snappy[..16], &b"\0\0\0\x01\0"[..], &snappy[16..]].concat();
-    let frame = [&b"\x28\xb5\x2f\xfd\x20\0\x01\0\0"[..], &zstd[..]].concat();
+    // Two empty blocks or frames before the first, and a legacy frame of the record's 12 bytes.
+    let block = [&snappy[..16], &b"\0\0\0\x01\0".repeat(2), &snappy[16..]].concat();
+    let frame = [&b"\x28\xb5\x2f\xfd\x20\0\x01\0\0".repeat(2), &zstd[..]].concat();
     let legacy = [&b"\x02\x21\x4c\x18\x0d\0\0\0\xc0"[..], &batch[61..]].concat();
 
     for (codec, packed) in [

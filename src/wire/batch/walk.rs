@@ -58,6 +58,24 @@ pub enum Flaw {
     TooLarge,
 }
 
+/// What a validation has found out about well-formed records. It fits into the padding of a
+/// `CheckedBatch`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validated {
+    /// Whether every record is known to have a key.
+    pub has_keys: bool,
+    /// The largest timestamp, as a little-endian delta from the batch's base timestamp.
+    latest: [u8; 4],
+}
+
+impl Validated {
+    /// Returns the max timestamp of the records, or -1 if none has one.
+    pub fn latest(self, header: &BatchHeader) -> i64 {
+        let delta = i32::from_le_bytes(self.latest);
+        header.base_timestamp.saturating_add(delta.into()).max(-1)
+    }
+}
+
 /// A resumable validation of a batch's records. A few compressed kilobytes can hold millions of
 /// them.
 pub struct Walk {
@@ -84,6 +102,13 @@ impl Walk {
         };
         let tally = Tally::new(&batch.header, wanted);
         Ok(Self { tally, source })
+    }
+
+    /// Raises the limit on the decompressed size to `bytes_max`. That on memory stays.
+    pub fn allow(&mut self, bytes_max: usize) {
+        if let Source::Stream(stream) = &mut self.source {
+            stream.allow(bytes_max);
+        }
     }
 
     /// Continues validating the same batch until `cost` is reached. Returns true once all records
@@ -125,6 +150,21 @@ impl Walk {
     /// Returns the max timestamp of the validated records, or -1 if none has one.
     pub fn latest(&self) -> i64 {
         self.tally.time(self.tally.latest).max(-1)
+    }
+
+    /// Returns the result of a validation that has ended without a flaw. Returns `None` if the
+    /// timestamps are more than 24 days apart.
+    pub fn validated(&self) -> Option<Validated> {
+        Some(Validated {
+            has_keys: self.tally.wants_key,
+            latest: i32::try_from(self.tally.latest).ok()?.to_le_bytes(),
+        })
+    }
+}
+
+impl std::fmt::Debug for Walk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "record {} of {}", self.tally.count, self.tally.claimed)
     }
 }
 

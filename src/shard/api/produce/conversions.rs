@@ -142,6 +142,7 @@ fn conversions_of(token: Token, slice: Slice) -> Conversions {
     let Slice {
         by_owner,
         conversions,
+        ..
     } = slice;
     let parts = by_owner.into_iter().flat_map(|(owner, parts)| {
         let owned = parts.into_iter();

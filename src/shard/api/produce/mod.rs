@@ -7,6 +7,7 @@
 pub mod call;
 pub mod conversions;
 pub mod slice;
+pub mod validation;
 
 mod invalid_records;
 mod mirror;
@@ -105,16 +106,22 @@ impl Shard {
     fn forward_slice(&mut self, token: Token, mut call: Box<ProduceCall>, first: bool) {
         let slice = &mut self.requests.produce_slice;
         call.next_slice(&self.metadata, slice, &mut self.replicas.spare_parts);
-        let whole = !call.has_unread();
         let id = call.context.connection;
         let owners = slice.by_owner.iter().map(|(owner, _)| *owner);
         if first && self.clients.note_routed(id, owners, &self.turn) {
             self.end_fetches_of(id);
         }
-        if !self.requests.produce_slice.conversions.is_empty() {
-            let slice = std::mem::take(&mut self.requests.produce_slice);
-            return self.convert_slice(token, call, slice);
+        if self.requests.produce_slice.needs_preparation {
+            return self.prepare_slice(token, call, first);
         }
+        self.send_slice(token, call, first);
+    }
+
+    /// Hands the batches of the current slice to their owners. `first` means that the connection's
+    /// decoding was not held for this request.
+    #[inline(always)]
+    fn send_slice(&mut self, token: Token, mut call: Box<ProduceCall>, first: bool) {
+        let (id, whole) = (call.context.connection, !call.has_unread());
         call.missing += self.requests.produce_slice.by_owner.len();
         if whole && call.missing == 0 {
             if !first {

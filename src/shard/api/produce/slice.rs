@@ -32,6 +32,42 @@ pub struct Slice {
     pub by_owner: PartsByShard,
     /// The batches that need recompression, in request order.
     pub conversions: Vec<(PartIndex, Conversion)>,
+    pub unvalidated: Vec<Unvalidated>,
+    /// Whether any batch was listed in `conversions` or `unvalidated`.
+    pub needs_preparation: bool,
+}
+
+/// A compressed batch of a slice that is yet to be validated.
+#[derive(Clone, Copy, Debug)]
+pub struct Unvalidated {
+    owner: ShardId,
+    /// Its position in the owner's list.
+    index: usize,
+    pub needs_keys: bool,
+}
+
+impl Slice {
+    /// Lists the compressed batch that is about to be added for `owner`, if its topic validates it.
+    #[inline(never)]
+    fn add_compressed(&mut self, metadata: &MetadataCopy, of: &Topic, owner: ShardId) {
+        let Some(wanted) = metadata.topic_configs.early_validation(of) else {
+            return;
+        };
+        let parts = self.by_owner.iter().rfind(|(other, _)| *other == owner);
+        self.unvalidated.push(Unvalidated {
+            owner,
+            index: parts.map_or(0, |(_, parts)| parts.len()),
+            needs_keys: wanted.key,
+        });
+        self.needs_preparation = true;
+    }
+}
+
+impl Unvalidated {
+    pub(super) fn batch_in(self, by_owner: &mut PartsByShard) -> &mut CheckedBatch {
+        let parts = by_owner.iter_mut().find(|(owner, _)| *owner == self.owner);
+        &mut parts.expect("the batch was added").1[self.index].batch
+    }
 }
 
 impl ProduceCall {
@@ -94,6 +130,9 @@ impl ProduceCall {
         let place = PartIndex(self.parts.len() as u32);
         if let Some(conversion) = metadata.topic_configs.conversion(topic, batch.codec) {
             slice.conversions.push((place, conversion));
+            slice.needs_preparation = true;
+        } else if batch.codec != Codec::None {
+            slice.add_compressed(metadata, topic, location.shard);
         }
         let transaction = self.transaction.as_ref();
         let transaction = transaction.filter(|_| batch.header.is_transactional());

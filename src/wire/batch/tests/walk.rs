@@ -1,4 +1,7 @@
+use std::io::Write;
+
 use bytes::Bytes;
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 
 use crate::batch::walk::{Flaw, Walk, Wanted};
 use crate::batch::{
@@ -25,16 +28,21 @@ fn walk(batch: &CheckedBatch, wanted: Wanted, cost: usize) -> Result<i64, Flaw> 
 
 /// Replaces a batch's records with `body`, compressed with `codec`.
 fn with_body(batch: &CheckedBatch, codec: Codec, body: &[u8]) -> CheckedBatch {
+    let packed = crate::batch::compress::compress(codec.into(), body).expect("memory");
+    with_packed(batch, codec, &packed)
+}
+
+fn with_packed(batch: &CheckedBatch, codec: Codec, packed: &[u8]) -> CheckedBatch {
     let mut header = batch.header;
     header.attributes = codec.bits();
-    let packed = crate::batch::compress::compress(codec.into(), body).expect("memory");
-    let bytes: Bytes = [&header.encode()[..], &packed].concat().into();
+    let bytes: Bytes = [&header.encode()[..], packed].concat().into();
     header.batch_length = bytes.len() as i32 - 12;
-    let bytes = [&header.encode()[..], &packed].concat().into();
+    let bytes = [&header.encode()[..], packed].concat().into();
     CheckedBatch {
         header,
         codec,
         bytes,
+        validated: None,
     }
 }
 
@@ -253,4 +261,123 @@ fn records_of_more_bytes_than_allowed_are_too_large() {
 
         assert_eq!(found, Err(Flaw::TooLarge), "{codec:?}");
     }
+}
+
+fn two_records(value_bytes: usize) -> CheckedBatch {
+    let value = Vec::from_iter((0..value_bytes).map(|at| (at % 251) as u8));
+    let batch = BatchBuilder::new().value(9, &value).value(5, b"last");
+    check_produced(&batch.build()).expect("a valid batch")
+}
+
+fn lz4_frame(batch: &CheckedBatch, info: FrameInfo) -> Vec<u8> {
+    let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+    let body = &batch.bytes[BATCH_HEADER_BYTES..];
+    encoder.write_all(body).expect("memory");
+    encoder.finish().expect("memory")
+}
+
+/// Consumers read a stream to its end, so they fail on these even if every record is there. Each
+/// failure is followed by a valid batch, which gets the same buffer and context.
+#[test]
+fn compressed_data_that_is_cut_short_or_followed_by_more_is_invalid() {
+    let batch = two_records(100);
+    for codec in Codec::ALL.into_iter().skip(1) {
+        let good = with_body(&batch, codec, &batch.bytes[BATCH_HEADER_BYTES..]);
+        let packed = &good.bytes[BATCH_HEADER_BYTES..];
+        let cut = (0..packed.len()).map(|length| packed[..length].to_vec());
+
+        for broken in cut.chain([[packed, b"more"].concat()]) {
+            let found = walk(
+                &with_packed(&batch, codec, &broken),
+                Wanted::ANYTHING,
+                1 << 20,
+            );
+
+            assert!(found.is_err(), "{codec:?}: {} bytes", broken.len());
+            assert_eq!(walk(&good, Wanted::ANYTHING, 1 << 20), Ok(9), "{codec:?}");
+        }
+    }
+}
+
+#[test]
+fn lz4_frames_are_read_with_every_block_size_and_option() {
+    let batch = two_records(1_200_000);
+    let content = (batch.bytes.len() - BATCH_HEADER_BYTES) as u64;
+    let sizes = [
+        BlockSize::Max4MB,
+        BlockSize::Max64KB,
+        BlockSize::Max1MB,
+        BlockSize::Max256KB,
+    ];
+    for (options, size) in (0..8).zip(sizes.into_iter().cycle()) {
+        let info = FrameInfo::new()
+            .block_size(size)
+            .block_checksums(options & 1 != 0)
+            .content_checksum(options & 2 != 0)
+            .content_size((options & 4 != 0).then_some(content));
+
+        let packed = with_packed(&batch, Codec::Lz4, &lz4_frame(&batch, info));
+
+        let all = |it: &CheckedBatch| Vec::from_iter(records(&it.bytes, BYTES_MAX).unwrap());
+        assert!(all(&packed) == all(&batch), "{options}");
+        assert_eq!(walk(&packed, Wanted::ANYTHING, 1 << 20), Ok(9), "{options}");
+    }
+}
+
+#[test]
+fn an_lz4_frame_with_a_wrong_checksum_or_size_is_invalid() {
+    let batch = two_records(100);
+    let content = (batch.bytes.len() - BATCH_HEADER_BYTES) as u64;
+    let info = FrameInfo::new()
+        .block_checksums(true)
+        .content_checksum(true);
+    let frame = lz4_frame(&batch, info.content_size(Some(content)));
+    let is_valid = |frame: &[u8]| {
+        let packed = with_packed(&batch, Codec::Lz4, frame);
+        Walk::new(&packed, Wanted::ANYTHING, BYTES_MAX)
+            .is_ok_and(|mut walk| walk.walk_until(&packed, usize::MAX) == Ok(true))
+    };
+
+    assert!(is_valid(&frame));
+    for at in 0..frame.len() {
+        let mut changed = frame.clone();
+        changed[at] ^= 1;
+        assert!(!is_valid(&changed), "byte {at}");
+    }
+    for wrong in [content - 1, content + 1] {
+        let mut changed = frame.clone();
+        changed[6..14].copy_from_slice(&wrong.to_le_bytes());
+        changed[14] = (twox_hash::XxHash32::oneshot(0, &changed[4..14]) >> 8) as u8;
+        assert!(!is_valid(&changed), "a size of {wrong}");
+    }
+}
+
+#[test]
+fn an_lz4_frame_may_end_with_an_empty_block() {
+    let batch = two_records(100);
+    let frame = lz4_frame(&batch, FrameInfo::new());
+    let frame = [&frame[..frame.len() - 4], b"\0\0\0\x80\0\0\0\0"].concat();
+
+    let found = walk(
+        &with_packed(&batch, Codec::Lz4, &frame),
+        Wanted::ANYTHING,
+        1 << 20,
+    );
+
+    assert_eq!(found, Ok(9));
+}
+
+#[test]
+fn linked_lz4_blocks_are_invalid_as_in_kafka_but_stored_ones_are_read() {
+    let batch = two_records(200_000);
+    let info = FrameInfo::new().block_size(BlockSize::Max64KB);
+    let frame = lz4_frame(&batch, info.block_mode(BlockMode::Linked));
+
+    let linked = with_packed(&batch, Codec::Lz4, &frame);
+
+    assert!(Walk::new(&linked, Wanted::ANYTHING, BYTES_MAX).is_err());
+    assert_eq!(
+        records(&linked.bytes, BYTES_MAX).unwrap().flatten().count(),
+        2
+    );
 }

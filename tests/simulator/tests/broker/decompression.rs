@@ -54,9 +54,10 @@ fn has_large_batch_hold(broker: &mut Broker) -> bool {
 }
 
 #[test]
-fn a_batch_beyond_the_limit_is_refused_only_if_it_must_be_decompressed() {
+fn a_batch_beyond_the_limit_is_refused_only_if_it_must_be_in_memory() {
     let mut broker = small_broker();
     broker.create_topic("plain", 1);
+    broker.create_topic_with("off", 1, &[("compression.validation.enable", "false")]);
     broker.create_topic_with("converted", 1, &[("compression.type", "lz4")]);
     broker.create_topic_with("compacted", 1, &[("cleanup.policy", "compact")]);
     let (zstd, snappy) = (
@@ -64,25 +65,29 @@ fn a_batch_beyond_the_limit_is_refused_only_if_it_must_be_decompressed() {
         keyed(Codec::Snappy, b"k", None),
     );
     let too_large = ErrorCode::MessageTooLarge.code();
+    let unreadable = [0, too_large, too_large, too_large];
     for (batch, expected) in [
-        (keyed(Codec::Zstd, b"k", Some(3 * MIB)), 0),
-        (keyed(Codec::Zstd, b"k", Some(5 * MIB)), too_large),
+        (keyed(Codec::Zstd, b"k", Some(3 * MIB)), [0; 4]),
+        (
+            keyed(Codec::Zstd, b"k", Some(5 * MIB)),
+            [0, 0, too_large, too_large],
+        ),
         // A window of 32 MiB, a single segment of 16 MiB, and a raw block of 6 MiB.
         (
             with_body(&zstd, b"\x28\xb5\x2f\xfd\0\x78\x08\0\0x"),
-            too_large,
+            unreadable,
         ),
         (
             with_body(&zstd, b"\x28\xb5\x2f\xfd\xa0\0\0\0\x01\x08\0\0x"),
-            too_large,
+            unreadable,
         ),
-        (with_body(&snappy, b"\x80\x80\x80\x03\0x"), too_large),
+        (with_body(&snappy, b"\x80\x80\x80\x03\0x"), unreadable),
     ] {
-        let topics = ["plain", "converted", "compacted"];
+        let topics = ["off", "plain", "converted", "compacted"];
 
         let errors = topics.map(|topic| produce(&mut broker, topic, batch.clone()));
 
-        assert_eq!(errors, [0, expected, expected]);
+        assert_eq!(errors, expected);
     }
 }
 

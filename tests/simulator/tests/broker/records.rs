@@ -40,13 +40,18 @@ fn with_checksum(mut bytes: Vec<u8>) -> Bytes {
 #[test]
 fn new_records_under_an_old_max_timestamp_are_retained_and_found_by_time() {
     let mut broker = Broker::start(1);
-    for codec in [Codec::None, Codec::Gzip, Codec::Zstd] {
+    // A header that is wrong by a second is plausible, and would hide a record from searches.
+    for (codec, old) in [
+        (Codec::None, YEARS_AGO),
+        (Codec::Gzip, TIME - 1_000),
+        (Codec::Zstd, YEARS_AGO),
+    ] {
         let topic = format!("{codec:?}");
         broker.create_topic(&topic, 1);
-        let batch = BatchBuilder::new().codec(codec).value(YEARS_AGO, b"old");
-        let batch = batch.value(TIME, b"new").value(YEARS_AGO, b"old").build();
+        let batch = BatchBuilder::new().codec(codec).value(old, b"old");
+        let batch = batch.value(TIME, b"new").value(old, b"old").build();
         let mut header = BatchHeader::parse(&batch).expect("a batch");
-        header.state_time(&batch, YEARS_AGO, TimestampType::CreateTime);
+        header.state_time(&batch, old, TimestampType::CreateTime);
         let stating = [&header.encode()[..], &batch[BATCH_HEADER_BYTES..]].concat();
 
         let produced = produce(&mut broker, &topic, stating.into());
@@ -117,27 +122,29 @@ fn malformed_records_are_rejected_with_their_index() {
 }
 
 #[test]
-fn compression_validation_rejects_malformed_compressed_records() {
-    let mut broker = Broker::start(1);
-    broker.create_topic("plain", 1);
-    broker.create_topic_with("strict", 1, &[("compression.validation.enable", "true")]);
+fn malformed_compressed_records_are_rejected_unless_validation_is_off() {
+    let mut broker = Broker::start(2);
+    broker.create_topic("t", 1);
+    broker.create_topic_with("off", 1, &[("compression.validation.enable", "false")]);
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let good = BatchBuilder::new().codec(codec).value(TIME, b"one").build();
+        let good = BatchBuilder::new().codec(codec).value(TIME, b"one");
+        let good = good.value(TIME, b"two").build();
         let mut garbage = good.to_vec();
         garbage[BATCH_HEADER_BYTES..].fill(0x5C);
-        let mut count = good.to_vec();
-        (count[26], count[60]) = (9, 10);
+        let counting = |count: u8| {
+            let mut bytes = good.to_vec();
+            (bytes[26], bytes[60]) = (count - 1, count);
+            bytes
+        };
+        let mut cut = good[..good.len() - 1].to_vec();
+        cut[11] -= 1;
 
-        for batch in [with_checksum(garbage), with_checksum(count)] {
-            let strict = produce(&mut broker, "strict", batch.clone());
-            assert_eq!(
-                strict.error_code,
-                ErrorCode::InvalidRecord.code(),
-                "{codec:?}"
-            );
-            assert_eq!(produce(&mut broker, "plain", batch).error_code, 0);
+        for batch in [garbage, counting(1), counting(10), cut].map(with_checksum) {
+            let refused = produce(&mut broker, "t", batch.clone()).error_code;
+            assert_eq!(refused, ErrorCode::InvalidRecord.code(), "{codec:?}");
+            assert_eq!(produce(&mut broker, "off", batch).error_code, 0);
         }
-        assert_eq!(produce(&mut broker, "strict", good).error_code, 0);
+        assert_eq!(produce(&mut broker, "t", good).error_code, 0);
     }
-    assert_eq!(offset_at(&mut broker, "strict", -1), 4);
+    assert_eq!(offset_at(&mut broker, "t", -1), 8);
 }

@@ -284,6 +284,76 @@ fn a_batch_that_waits_for_the_disk_is_validated_once() {
     assert!(turns.shard.parts().replicas.is_idle(), "it was forgotten");
 }
 
+/// Encodes a Produce request with a compressed batch of this many bytes for each partition.
+fn compressed_to(partitions: i32, bytes: usize) -> Bytes {
+    let batch = BatchBuilder::new().codec(Codec::Zstd);
+    let batch = batch.value(1_760_000_000_000, &vec![0; bytes]).build();
+    let mut request = produce_of("t", 0, -1, batch);
+    let parts = &mut request.topic_data[0].partition_data;
+    *parts = Vec::from_iter((0..partitions).map(|index| parts[0].clone().with_index(index)));
+    frame(&request, 9)
+}
+
+#[test]
+fn compressed_batches_are_validated_before_they_reach_their_owner_and_a_turn_at_a_time() {
+    const SMALL: usize = 128 << 10;
+    // One large batch, a request of many small ones, and many requests: 8 MiB each.
+    for (request, batches) in [
+        (compressed_to(1, 64 * SMALL), 1),
+        (compressed_to(64, SMALL), 64),
+        (compressed_to(1, SMALL).repeat(64).into(), 64),
+    ] {
+        let mut turns = TurnDriver::start(2, 64, &[]);
+        turns.sent.clear();
+        let stored = |turns: &TurnDriver| {
+            let (metadata, replicas) = (turns.shard.known_metadata(), turns.shard.parts().replicas);
+            let topic = metadata.and_then(|it| it.topic("t")).expect("it exists");
+            let facts = |stream| replicas.partitions.facts(&replicas.journal, stream);
+            let facts = topic.partitions().flat_map(|it| facts(it.stream));
+            facts.map(|it| it.end.0).sum::<i64>()
+        };
+
+        let mut block = turns.pool.take(ByteCount(request.len() as u64));
+        let (connection, count) = (ConnectionId(1), block.append(&request));
+        turns.handle(Event::Received {
+            connection,
+            block,
+            count,
+        });
+        let mut taken = 0;
+        while stored(&turns) < batches {
+            turns.handle(Event::Wake);
+            assert_eq!(turns.shard.parts().replicas.partitions.walked(), 0);
+            turns.turn(&[]);
+            taken += 1;
+            assert!(taken < 100, "it was forgotten");
+        }
+
+        assert!(taken >= 4, "{taken} turns for {batches} batches");
+    }
+}
+
+#[test]
+fn long_validations_take_turns_and_a_short_one_waits_for_none() {
+    let mut turns = TurnDriver::start(5, 2, &[]);
+    turns.sent.clear();
+    let long = compressed_to(2, 20 << 20);
+
+    turns.turn(&[(1, long.clone()), (2, long.clone()), (3, long)]);
+    turns.turn(&[(4, compressed_to(1, 100))]);
+    (0..15).for_each(|_| turns.turn(&[]));
+
+    assert_eq!(turns.sent, [4]);
+    // A batch takes about 20 turns.
+    (0..45).for_each(|_| turns.turn(&[]));
+    assert_eq!(turns.sent, [4], "each gets a batch before any gets two");
+    (0..95).for_each(|_| turns.turn(&[]));
+    assert_eq!(turns.sent, [4, 1, 2, 3]);
+    let parts = turns.shard.parts();
+    assert!(parts.requests.long.is_empty());
+    assert_eq!(parts.clients.connections.request_memory.reserved(), 0);
+}
+
 #[test]
 fn a_short_search_does_not_wait_for_all_long_ones() {
     const TIME: i64 = 1_760_000_000_000;

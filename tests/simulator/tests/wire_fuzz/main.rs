@@ -496,6 +496,7 @@ fn walk(bytes: &Bytes, bytes_max: usize, step: usize) -> Result<(), batch::Batch
         header,
         codec,
         bytes: bytes.clone(),
+        validated: None,
     };
     let wanted = batch::Wanted {
         key: true,
