@@ -90,6 +90,8 @@ pub struct TopicSync<'a> {
     /// The copies whose source had another topic id in the last round. A broker's metadata may be
     /// outdated, so a copy is stopped only if that is seen twice.
     suspects: BTreeSet<Uuid>,
+    /// The copies whose ACLs the target had in an earlier round, or `None` before the first.
+    protected: Option<BTreeSet<Uuid>>,
 }
 
 impl Copy {
@@ -190,6 +192,7 @@ impl<'a> TopicSync<'a> {
             options,
             state: State::default(),
             suspects: BTreeSet::new(),
+            protected: None,
         }
     }
 
@@ -228,19 +231,40 @@ impl<'a> TopicSync<'a> {
                 round.obstacles.insert(name.clone(), failure);
             }
         }
+        if self.protected.is_none() && !(plan.topics.is_empty() && round.copies.is_empty()) {
+            access::check_authorizer([&mut self.source, &mut self.target], self.options).await?;
+        }
         self.perform(plan, &target.topology, &mut round).await?;
         self.note_later_writes([&source, &target], &mut round)
             .await?;
+        self.follow_access(views, &mut round).await;
         self.forget_obstacles(&round, &target.topology).await?;
         if !self.suspects.is_empty() {
             self.source.switch_broker();
         }
-        // Once all topics are promoted, the source may be dismantled, and its ACLs with it.
-        if !round.copies.is_empty() {
-            let clients = [&mut self.source, &mut self.target];
-            access::follow(clients, views, &mut self.state, self.options, &mut round).await;
-        }
         Ok(round)
+    }
+
+    /// Copies ACLs and quotas, and turns the copies that lack their ACLs into obstacles. A passing
+    /// failure does not interrupt a copy that has had them.
+    async fn follow_access(&mut self, views: [&Topology; 2], round: &mut Round) {
+        let protected = self.protected.get_or_insert_default();
+        // Once all topics are promoted, the source may be dismantled, and its ACLs with it.
+        if round.copies.is_empty() {
+            return;
+        }
+        let clients = [&mut self.source, &mut self.target];
+        let missing = access::follow(clients, views, &mut self.state, self.options, round).await;
+        if let Some(missing) = missing {
+            round.copies.retain(|copy| {
+                let is_exposed = missing.exposes_all || !protected.contains(&copy.target_id);
+                let obstacle = missing.obstacle_to(&copy.name).filter(|_| is_exposed);
+                let is_kept = obstacle.is_none();
+                (round.obstacles).extend(obstacle.map(|it| (copy.name.clone(), it)));
+                is_kept
+            });
+        }
+        *protected = round.copies.iter().map(|it| it.target_id).collect();
     }
 
     /// Notes the promoted topics that the source has written to.

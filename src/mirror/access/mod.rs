@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::RunOptions;
 use crate::routing::{Client, Topology};
 use crate::state::{Change, Key, State};
-use crate::tasks::millis;
+use crate::tasks::{copy_of, millis};
 use crate::topics::Round;
 use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_base::Quoted;
@@ -128,6 +128,53 @@ fn plan(source: &Grants, target: &Grants, created: &BTreeSet<Grant>) -> Plan {
     plan
 }
 
+/// The ACLs that the target lacks after a round, without which no record may be copied.
+#[derive(Debug)]
+pub struct MissingAcls {
+    /// `None` if it is not known which they are.
+    acls: Option<Vec<Grant>>,
+    /// Whether the target enforces no ACL at all, so that it also exposes earlier copies.
+    pub exposes_all: bool,
+    failure: Failure,
+}
+
+impl MissingAcls {
+    /// Returns why a topic must not be copied, if so.
+    pub fn obstacle_to(&self, topic: &str) -> Option<Failure> {
+        let covers = |it: &Grant| it.covers(ResourceType::Topic, topic);
+        let is_affected = self.acls.as_ref().is_none_or(|it| it.iter().any(covers));
+        is_affected.then(|| Failure {
+            message: match self.exposes_all {
+                true => self.failure.message.clone(),
+                false => format!(
+                    "its ACLs must be copied first, unless you use --skip acls: {}",
+                    self.failure.message
+                ),
+            },
+            code: self.failure.code,
+        })
+    }
+}
+
+/// Fails if the source has ACLs to copy, and the target has no authorizer. Other failures are left
+/// to `follow`.
+pub async fn check_authorizer(
+    [source, target]: [&mut Client<'_>; 2],
+    options: &RunOptions,
+) -> Result<(), Failure> {
+    if options.skips_acls || !matches!(describe(target, Kind::Acls).await, Ok(None)) {
+        return Ok(());
+    }
+    let described = describe(source, Kind::Acls).await;
+    let mut acls = described.ok().flatten().unwrap_or_default();
+    remove_uncopied(&mut acls, &BTreeSet::new());
+    let is_wanted = |it: &Grant| it.is_copied(|topic| options.topics.contains(topic));
+    match acls.keys().any(is_wanted) {
+        true => Err(needs_authorizer()),
+        false => Ok(()),
+    }
+}
+
 /// Copies ACLs and quotas once, and adds what has failed to the round.
 pub async fn follow(
     [source, target]: [&mut Client<'_>; 2],
@@ -135,12 +182,22 @@ pub async fn follow(
     state: &mut State,
     options: &RunOptions,
     round: &mut Round,
-) {
+) -> Option<MissingAcls> {
+    let mut missing = None;
     for kind in Kind::selected(options) {
         let clients = [&mut *source, &mut *target];
         let result = follow_kind(kind, clients, topologies, state, options, round).await;
-        round.errors.extend(result.err());
+        let lacking = result.unwrap_or_else(|failure| {
+            round.errors.push(copy_of(&failure));
+            Some(MissingAcls {
+                acls: None,
+                exposes_all: false,
+                failure,
+            })
+        });
+        missing = missing.or(lacking.filter(|_| kind == Kind::Acls));
     }
+    missing
 }
 
 async fn follow_kind(
@@ -150,9 +207,9 @@ async fn follow_kind(
     state: &mut State,
     options: &RunOptions,
     round: &mut Round,
-) -> Result<(), Failure> {
+) -> Result<Option<MissingAcls>, Failure> {
     let Some(mut all) = describe(source, kind).await? else {
-        return Ok(());
+        return Ok(None);
     };
     let cluster = &source_view.cluster_id;
     let created = created_for(state, cluster, kind);
@@ -160,10 +217,11 @@ async fn follow_kind(
     let mut wanted = all.clone();
     wanted.retain(|it, _| it.is_copied(|topic| options.topics.contains(topic)));
     let Some(present) = describe(target, kind).await? else {
-        round
-            .remarks
-            .extend((!wanted.is_empty()).then(no_authorizer));
-        return Ok(());
+        return Ok((!wanted.is_empty()).then(|| MissingAcls {
+            acls: None,
+            exposes_all: true,
+            failure: needs_authorizer(),
+        }));
     };
     let mut plan = plan(&wanted, &present, &created);
     plan.remove.retain(|it| !all.contains_key(it));
@@ -182,7 +240,7 @@ async fn follow_kind(
     let now_ms = target.context.net.wall_ms();
     let noted = plan.set.keys().map(|it| Change::set(key(it), &now_ms));
     state.write(target, noted.collect()).await?;
-    round.errors.extend(set(target, &plan.set, false).await?);
+    let missing = set_all(target, kind, &plan.set, round).await?;
     requests::remove(target, &plan.remove).await?;
     // The note stays for as long as a request that has timed out may still create its grant.
     let delay_max_ms = 2 * millis(options.timing.request);
@@ -191,7 +249,29 @@ async fn follow_kind(
         set_ms.is_some_and(|it| now_ms.abs_diff(*it) > delay_max_ms)
     });
     let changes = removed.map(|it| Change::remove(key(it))).collect();
-    state.write(target, changes).await
+    state.write(target, changes).await.map(|()| missing)
+}
+
+/// Creates grants, and adds the refusals to the round. Returns those that the target then lacks.
+async fn set_all(
+    target: &mut Client<'_>,
+    kind: Kind,
+    grants: &Grants,
+    round: &mut Round,
+) -> Result<Option<MissingAcls>, Failure> {
+    let refusals = set(target, grants, false).await?;
+    let first = refusals.first().map(copy_of);
+    round.errors.extend(refusals);
+    let Some(failure) = first.filter(|_| kind == Kind::Acls) else {
+        return Ok(None);
+    };
+    let present = describe(target, kind).await?.unwrap_or_default();
+    let lacking = grants.keys().filter(|it| !present.contains_key(it));
+    Ok(Some(MissingAcls {
+        acls: Some(lacking.cloned().collect()),
+        exposes_all: false,
+        failure,
+    }))
 }
 
 /// Returns the grants that mirrors have copied from a cluster.
@@ -271,6 +351,13 @@ pub fn remove_uncopied(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<St
 
 pub fn no_authorizer() -> String {
     "the source's ACLs are not copied, because the target has no authorizer".to_owned()
+}
+
+fn needs_authorizer() -> Failure {
+    Failure::failed(format!(
+        "{}, so anyone could read the copies; enable one, or use --skip acls",
+        no_authorizer()
+    ))
 }
 
 impl fmt::Display for Grant {

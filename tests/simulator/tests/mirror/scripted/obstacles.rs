@@ -230,3 +230,24 @@ fn all_groups_move_except_those_that_are_listed_as_refused() {
         check_has(&it.messages(), "no offsets to move: 'viewer'");
     });
 }
+
+#[test]
+fn no_record_is_copied_while_the_target_refuses_an_acl_of_its_topic() {
+    script_on(single_nodes(), World::require_logins, async |it| {
+        it.write(OLD, ORDERS, 3).await;
+        let mut denial = allow("ann", Operation::Read.on_topic(ORDERS));
+        denial.permission = Permission::Deny;
+        it.send(OLD, &create_acl(&denial), 3).await;
+        let limited = it.limited_to("*", PatternType::Literal).await;
+        let mut no_acls = allow("bob", Operation::Alter.on_topic(CLUSTER_NAME));
+        (no_acls.resource, no_acls.permission) = (ResourceType::Cluster, Permission::Deny);
+        it.send(NEW, &create_acl(&no_acls), 3).await;
+
+        assert!(limited.try_copy(&limited.operator).await.is_err());
+
+        check_has(&it.messages(), "its ACLs must be copied first");
+        assert_eq!(it.log(NEW, ORDERS).await.end, 0);
+        it.copy().await;
+        assert_eq!(it.log(NEW, ORDERS).await.end, 3);
+    });
+}

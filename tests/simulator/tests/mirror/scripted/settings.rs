@@ -232,7 +232,7 @@ fn check_lists_missing_permissions_and_changes_nothing() {
 }
 
 #[test]
-fn check_and_promote_report_acls_for_a_target_without_an_authorizer() {
+fn a_target_without_an_authorizer_gets_protected_topics_only_if_acls_are_skipped() {
     let prepare = |world: &mut World| world.sims[OLD].cluster.require_logins();
     script_on(single_nodes(), prepare, async |it| {
         it.send(OLD, &create_acl(&may("ann", Operation::Read)), 3)
@@ -242,7 +242,10 @@ fn check_and_promote_report_acls_for_a_target_without_an_authorizer() {
 
         check_has(&report.problems, "the target has no authorizer");
         check_has(&report.warnings, "super.users");
-        it.copy_orders().await;
+        check_fails(it.try_copy(&it.operator).await, FAILED, "--skip acls");
+        assert!(it.shared.with(|world| world.topic(NEW, ORDERS).is_none()));
+        let skipping = it.operator.with(|it| it.skips_acls = true);
+        assert_eq!(it.try_copy(&skipping).await, Ok(()));
         check_fails(it.promote(ORDERS).await, FAILED, "has no authorizer");
     });
 }
