@@ -180,7 +180,17 @@ def commands_that_share_a_quota(cluster):
     # The restores have used up this lower quota on one replica.
     cluster.limit_consumers(330_000)
     cluster.run("cluster", "verify")
+    restore_into_compacted(cluster, copy)
     delete_by_topic(cluster, copy)
+
+
+def restore_into_compacted(cluster, copy):
+    cluster.run("config", "set", "--topic", TOPIC, "cleanup.policy=compact")
+
+    def is_refused():
+        done = cluster.attempt("cluster", "set-aside", "restore", copy["copy"])
+        return done.returncode == 1 and f"--to {TOPIC}" in done.stderr
+    cluster.until("a restore needs --to", is_refused)
 
 
 def delete_by_topic(cluster, copy):

@@ -38,7 +38,8 @@ pub enum SetAside {
         /// The copy, as 'list' shows it.
         #[arg(value_parser = parse_name)]
         copy: CopyName,
-        /// An existing topic to write to instead of the original one.
+        /// An existing topic to write to instead of the original one. Required if that is
+        /// compacted, where the records would replace newer values of their keys.
         #[arg(long, value_name = "TOPIC")]
         to: Option<String>,
         #[command(flatten)]

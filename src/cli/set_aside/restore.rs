@@ -13,6 +13,7 @@ use super::CopyName;
 use crate::arguments::{Broker, Output};
 use crate::{Failure, print_line};
 use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::{Client, Producer, ProducerConfig, ProducerRecord, shown};
 use thalweg_wire::batch::{BatchHeader, Marker, Record, records};
 use thalweg_wire::set_aside::ListedCopy;
@@ -61,8 +62,13 @@ pub fn run(
              check that its partition has a leader"
         )));
     }
-    let topic = to.unwrap_or(&copy.topic);
-    let cluster = broker.admin(client.connector()).leaders_of(topic)?;
+    let (topic, admin) = (to.unwrap_or(&copy.topic), broker.admin(client.connector()));
+    let cluster = admin.leaders_of(topic)?;
+    if to.is_none() {
+        let configs = admin.describe_configs(ConfigResource::Topic(topic))?;
+        let policy = configs.iter().find(|it| &*it.name == "cleanup.policy");
+        check_default_target(name, topic, policy.and_then(|it| it.value.as_deref()))?;
+    }
     let partition = copy.partition as i32 % cluster.partitions().len().max(1) as i32;
     let mut config = ProducerConfig::default();
     config.record_noun = "the record at offset";
@@ -92,6 +98,19 @@ pub fn run(
     })?;
     report(name, topic, partition, &counts, damaged.len(), broker)?;
     Ok(u8::from(!damaged.is_empty()))
+}
+
+/// Refuses to restore into the original topic by default, unless `policy` shows that it is not
+/// compacted.
+fn check_default_target(name: CopyName, topic: &str, policy: Option<&str>) -> Result<(), Failure> {
+    if policy.is_some_and(|it| !it.contains("compact")) {
+        return Ok(());
+    }
+    let topic = shown(topic);
+    Err(Failure::failed(format!(
+        "{topic} is compacted, so the records of copy {name} would replace newer values of their \
+         keys; restore them to another topic with --to TOPIC, or accept that with --to {topic}"
+    )))
 }
 
 fn restored(record: Record, partition: i32) -> ProducerRecord {
@@ -177,6 +196,18 @@ fn report(
 mod tests {
     use super::*;
     use thalweg_wire::batch::BatchBuilder;
+
+    #[test]
+    fn a_compacted_topic_is_no_default_target() {
+        let name = super::super::parse_name("2.0.1").expect("a name");
+        let check = |policy| check_default_target(name, "state", policy);
+
+        assert_eq!(check(Some("delete")), Ok(()));
+        for policy in [Some("compact"), Some("delete,compact"), None] {
+            let failure = check(policy).expect_err("it would revert values");
+            assert!(failure.message.ends_with("--to state"), "{failure:?}");
+        }
+    }
 
     #[test]
     fn only_plain_records_and_certainly_committed_transactions_are_restored() {
