@@ -11,6 +11,7 @@
 
 mod limits;
 
+mod decimal;
 mod error;
 mod input;
 mod output;

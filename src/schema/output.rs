@@ -9,11 +9,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
 
+use crate::decimal;
 use crate::error::{DataError, deeper};
 use crate::limits::RecordLimits;
-
-/// The number of digits that 128 bits hold.
-const DECIMAL_DIGITS_MAX: i64 = 38;
 
 #[derive(Default)]
 pub struct Output {
@@ -96,20 +94,13 @@ impl Output {
         self.raw(b"\"")
     }
 
-    /// Writes a big-endian two's complement integer, divided by 10 to the power of `scale`. Beyond
-    /// 128 bits it writes the bytes, because converting them takes quadratic time.
+    /// Writes a big-endian two's complement integer, divided by 10 to the power of `scale`. With
+    /// thousands of digits, it writes the bytes.
     pub fn decimal(&mut self, unscaled: &[u8], scale: i64) -> Result<(), DataError> {
-        let is_negative = unscaled.first().is_some_and(|byte| *byte >= 0x80);
-        let append = |sum: i128, byte: &u8| Some(sum.checked_mul(256)? + i128::from(*byte));
-        let Some(value) = unscaled.iter().try_fold(-i128::from(is_negative), append) else {
-            return self.base64(unscaled);
-        };
-        let text = match scale {
-            0 => return self.scalar(value),
-            1..=DECIMAL_DIGITS_MAX => fixed_point(value, scale as usize),
-            _ => format!("{value}e{}", scale.saturating_neg()),
-        };
-        self.raw(text.as_bytes())
+        match decimal::format(unscaled, scale) {
+            Some(text) => self.raw(text.as_bytes()),
+            None => self.base64(unscaled),
+        }
     }
 
     /// Returns the text, without a character that was cut in two.
@@ -134,11 +125,4 @@ impl Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Formats `value` with its last `scale` digits, 1 to 38, after a decimal point.
-pub fn fixed_point(value: i128, scale: usize) -> String {
-    let (digits, one) = (value.unsigned_abs(), 10_u128.pow(scale as u32));
-    let sign = if value < 0 { "-" } else { "" };
-    format!("{sign}{}.{:0scale$}", digits / one, digits % one)
 }

@@ -287,8 +287,7 @@ impl Reader<'_> {
             }
             Kind::UnixNanos => {
                 let nanos = u64::from_le_bytes(input.array()?);
-                let since = i64::try_from(nanos).ok().map(SignedDuration::from_nanos);
-                match since.and_then(|it| TimeKind::Timestamp.format(it)) {
+                match TimeKind::Timestamp.format(SignedDuration::from_nanos_i128(nanos.into())) {
                     Some(text) => out.scalar(text.as_str()),
                     None => out.scalar(nanos),
                 }

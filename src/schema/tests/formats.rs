@@ -117,7 +117,7 @@ fn logical(base: &str, name: &str) -> String {
 }
 
 #[test]
-fn the_logical_types_of_avro_are_shown_as_their_values() {
+fn the_times_of_avro_are_shown_as_their_values() {
     let long = |mut number: i64| {
         number = (number << 1) ^ (number >> 63);
         let mut bytes = Vec::from_iter((0..10).map(|at| (number as u64 >> (7 * at)) as u8 | 0x80));
@@ -147,15 +147,42 @@ fn the_logical_types_of_avro_are_shown_as_their_values() {
             1_000_000,
             r#""1970-01-01T00:00:01""#,
         ),
-        ("long", "timestamp-millis", i64::MAX, "9223372036854775807"),
+        ("int", "date", 2_932_896, r#""9999-12-31""#),
+        ("int", "date", 2_932_897, r#""+010000-01-01""#),
+        ("int", "date", -719_162, r#""0001-01-01""#),
+        ("int", "date", -719_529, r#""-000001-12-31""#),
+        ("int", "date", 1 << 40, "1099511627776"),
+        (
+            "long",
+            "timestamp-millis",
+            253_402_300_799_999,
+            r#""9999-12-31T23:59:59.999Z""#,
+        ),
+        (
+            "long",
+            "timestamp-millis",
+            i64::MAX,
+            r#""+292278994-08-17T07:12:55.807Z""#,
+        ),
     ] {
         check(Avro, &logical(base, name), &long(count), expected);
     }
+}
+
+#[test]
+fn the_decimals_and_durations_of_avro_are_shown_as_their_values() {
     check(
         Avro,
         &logical("bytes", "big-decimal"),
         b"\x04\x04\xd2\x04",
         "12.34",
+    );
+    let large = [&[1][..], &[0; 17]].concat();
+    check(
+        Avro,
+        &logical("bytes", "decimal"),
+        &large,
+        "87112285931760246646623899502532662132736",
     );
     let duration = [1_u32, 2, 3_500].map(u32::to_le_bytes).concat();
     check(
