@@ -30,6 +30,8 @@ pub struct Options {
     pub replays: bool,
     /// Whether tailing consumers report every 16th record: see `Observer::records_sampled`.
     pub samples_records: bool,
+    /// The records of all producers after which a measurement ends before its time.
+    pub records_max: Option<u64>,
 }
 
 impl Default for Options {
@@ -39,6 +41,7 @@ impl Default for Options {
             scope: WindowScope::Leader,
             replays: false,
             samples_records: false,
+            records_max: None,
         }
     }
 }

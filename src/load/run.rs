@@ -319,10 +319,11 @@ fn live(
     Ok(outcome)
 }
 
-/// Returns the records per producer, if the run has a fixed record count.
+/// Returns the records per producer, if the run has a fixed or a maximum record count.
 fn quota(job: &Job<'_>) -> Option<u64> {
-    let Length::Records(records) = job.plan.length else {
-        return None;
+    let records = match job.plan.length {
+        Length::Records(records) => records,
+        Length::Time(_) => job.options.records_max?,
     };
     let each = match job.plan.workload {
         Workload::EndToEnd => records,

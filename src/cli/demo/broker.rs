@@ -21,14 +21,18 @@ pub struct BrokerProcess {
 
 impl BrokerProcess {
     /// Starts a broker in a new subdirectory of the working directory.
-    pub fn start(printer: Printer, driver: Option<&str>) -> Result<(Self, BrokerOutput), Failure> {
+    pub fn start(
+        printer: Printer,
+        driver: Option<&str>,
+        flags: &[String],
+    ) -> Result<(Self, BrokerOutput), Failure> {
         let directory = PathBuf::from(format!("thalweg-demo-{}", std::process::id()));
         printer.print(&format!(
             "$ thalweg serve --data-dir {} --listen 127.0.0.1:0{}\n",
             directory.display(),
             driver_flag(driver)
         ))?;
-        Self::start_in(directory, driver, &[])
+        Self::start_in(directory, driver, flags)
     }
 
     /// Starts a broker in `directory` with additional `flags`.

@@ -1,35 +1,58 @@
-//! Limits the demo's disk usage. The load writes at full speed and keeps all data for verification.
+//! Limits the demo's disk usage. The load keeps all records for verification, so it ends early on a
+//! fast disk.
 
 use thalweg_base::ByteCount;
+use thalweg_base::limits::{SEGMENT_BYTES, SMALL_SEGMENT_BYTES};
 
-/// Duration of the load before measurement starts.
-const WARM_UP_SECONDS: u64 = 1;
-/// Space overhead factor for record headers and preallocated segments.
-const OVERHEAD: f64 = 1.1;
-/// Free space to leave on the disk. Below it, a broker rejects produce requests.
-pub const LEFT_BYTES_MIN: ByteCount = ByteCount::mib(2 << 10);
+const HELD_BYTES_MAX: ByteCount = ByteCount::mib(4 << 10);
+/// The demo takes at most one part in this many of the free space.
+const FREE_SHARE: u64 = 10;
+/// The segments of a shard that may hold no records, such as the open and the prepared one.
+const SPARE_SEGMENTS: u64 = 3;
+/// The disk space of a record with a value of 100 bytes, with its share of headers and padding.
+const RECORD_DISK_BYTES: u64 = 125;
 
-/// The load duration that fits in the free disk space.
+/// How the brokers and the load stay within the demo's share of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskBudget {
-    pub seconds: u64,
-    /// The maximum number of bytes that the load can write in that time.
-    pub needed: ByteCount,
     pub free: ByteCount,
+    /// The most that all brokers hold together.
+    pub held: ByteCount,
+    /// The number of records at which the load ends.
+    pub records: u64,
+    /// The shards of each broker, if that is fewer than it has cores.
+    shards: Option<u64>,
+    has_small_segments: bool,
 }
 
 impl DiskBudget {
-    /// Computes the budget for `wanted` seconds, or fewer (possibly zero) if space is short.
-    pub fn find(free: ByteCount, bytes_per_s: f64, wanted: u64) -> Self {
-        let a_second = (bytes_per_s * OVERHEAD).max(1.0);
-        let fitting = (free.0.saturating_sub(LEFT_BYTES_MIN.0) as f64 / a_second) as u64;
-        let seconds = fitting.saturating_sub(WARM_UP_SECONDS).min(wanted);
-        let needed = a_second * (seconds.max(1) + WARM_UP_SECONDS) as f64;
+    /// Divides the space among `nodes` brokers of `cores` cores, each of which stores every record.
+    /// At least half is for records.
+    pub fn new(free: ByteCount, nodes: u64, cores: u64) -> Self {
+        let held = HELD_BYTES_MAX.min(ByteCount(free.0 / FREE_SHARE));
+        let of_node = held.0 / nodes;
+        let fitting = |segment: ByteCount| of_node / 2 / (SPARE_SEGMENTS * segment.0);
+        let has_small_segments = fitting(SEGMENT_BYTES) == 0;
+        let segment = match has_small_segments {
+            true => SMALL_SEGMENT_BYTES,
+            false => SEGMENT_BYTES,
+        };
+        let shards = fitting(segment).clamp(1, cores);
+        let for_records = of_node.saturating_sub(shards * SPARE_SEGMENTS * segment.0);
         Self {
-            seconds,
-            needed: ByteCount(needed as u64),
             free,
+            held,
+            records: for_records / RECORD_DISK_BYTES,
+            shards: (shards < cores).then_some(shards),
+            has_small_segments,
         }
+    }
+
+    /// Returns the flags that each broker needs.
+    pub fn flags(&self) -> Vec<String> {
+        let cores = self.shards.map(|it| format!("--override=cores={it}"));
+        let small = self.has_small_segments.then(|| "--dev".to_owned());
+        cores.into_iter().chain(small).collect()
     }
 }
 
@@ -38,18 +61,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_is_shortened_only_if_it_would_fill_the_disk() {
-        let seconds =
-            |free_gib: u64| DiskBudget::find(ByteCount::mib(free_gib << 10), 1e9, 15).seconds;
+    fn the_demo_holds_at_most_4_gib_or_a_tenth_of_the_free_space_on_any_machine() {
+        for (free_gib, nodes, cores, flags) in [
+            (77, 1, 2, ""),
+            (9_000, 1, 128, "--override=cores=5"),
+            (10, 1, 2, "--override=cores=1"),
+            (2, 1, 8, "--override=cores=2 --dev"),
+            (77, 3, 1, ""),
+            (4, 3, 1, "--dev"),
+        ] {
+            let free = ByteCount::mib(free_gib << 10);
 
-        assert_eq!(seconds(1_000), 15);
-        assert_eq!(seconds(16), 12);
-        assert_eq!(seconds(2), 0);
-        assert_eq!(seconds(0), 0);
-        let tight = DiskBudget::find(ByteCount::mib(16 << 10), 1e9, 15);
-        assert!(
-            tight.needed.0 + LEFT_BYTES_MIN.0 <= tight.free.0,
-            "{tight:?}"
-        );
+            let budget = DiskBudget::new(free, nodes, cores);
+
+            assert_eq!(budget.flags().join(" "), flags, "{budget:?}");
+            let segment = if flags.contains("--dev") {
+                16 << 20
+            } else {
+                128 << 20
+            };
+            let spare = budget.shards.unwrap_or(cores) * SPARE_SEGMENTS * segment;
+            let records = budget.records * RECORD_DISK_BYTES;
+            assert!(
+                nodes * (spare + records) <= (free.0 / 10).min(4 << 30),
+                "{budget:?}"
+            );
+            assert!(records >= spare, "{budget:?}");
+        }
     }
 }

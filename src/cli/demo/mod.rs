@@ -27,15 +27,18 @@ use thalweg_load::{Length, Plan};
 use thalweg_runtime::probe::{self, DeviceProbe, DirectIo};
 use thalweg_runtime::real::Stopper;
 
-use super::arguments::{Broker, Consume, Demo, Format, Output, Topic};
+use super::arguments::{Broker, Consume, Demo, Format, IsolationLevel, Output, Topic};
 use super::{Failure, consume, hint, print_line, produce, program, stdout_failure, topic};
 
 use broker::{BrokerOutput, BrokerProcess, code_of};
-use disk_budget::{DiskBudget, LEFT_BYTES_MIN};
+use disk_budget::DiskBudget;
 use monitor::Monitor;
 use report::Report;
 
 const LOAD_SECONDS: u64 = 15;
+const QUICK_SECONDS: u64 = 2;
+/// The free space of which the demo's share is enough for one broker.
+const FREE_BYTES_MIN: ByteCount = ByteCount::mib(2 << 10);
 const TOPIC: &str = "quickstart";
 
 /// Prints progress messages: to standard output for text, to standard error for JSON.
@@ -75,15 +78,17 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
         return failover::run(options);
     }
     let (started, printer) = (Instant::now(), Printer(options.output));
-    check_free(LEFT_BYTES_MIN)?;
+    let cores = thread::available_parallelism().map_or(1, |it| it.get() as u64);
+    let budget = DiskBudget::new(free_space(FREE_BYTES_MIN)?, 1, cores);
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     // A second signal must not interrupt the broker's cleanup.
     stopper.on_signals(true);
-    let (broker, output) = BrokerProcess::start(printer, options.driver.as_deref())?;
+    let (broker, output) =
+        BrokerProcess::start(printer, options.driver.as_deref(), &budget.flags())?;
     let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let scenario = thread::spawn(move || {
         let _ended = ended;
-        run_scenario(&options, printer, output, started)
+        run_scenario(&options, printer, output, started, budget)
     });
     stopper.await_request();
     let stopping = printer.print("\nStopping: ");
@@ -108,11 +113,12 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     }
 }
 
-fn check_free(min: ByteCount) -> Result<(), Failure> {
+/// Returns the free space of the working directory, if it is at least `min`.
+fn free_space(min: ByteCount) -> Result<ByteCount, Failure> {
     // If the free space is unknown, leave the check to the broker.
     let free = probe::free(Path::new(".")).unwrap_or(min);
     if free >= min {
-        return Ok(());
+        return Ok(free);
     }
     Err(Failure::unavailable(format!(
         "the demo needs {min} of disk, and {free} are free here: free some, or run it in a \
@@ -127,6 +133,7 @@ fn run_scenario(
     printer: Printer,
     mut broker: BrokerOutput,
     started: Instant,
+    budget: DiskBudget,
 ) -> Result<(), Failure> {
     let address = broker.await_start(|line| printer.print(line))?;
     quick_start(address, printer)?;
@@ -136,13 +143,17 @@ fn run_scenario(
         first_message.as_millis()
     ))?;
     let device = measure_device(&broker.directory, printer)?;
-    let budget = disk_budget(&broker.directory, device, options.quick)?;
+    let seconds = if options.quick {
+        QUICK_SECONDS
+    } else {
+        LOAD_SECONDS
+    };
     printer.print(&format!(
-        "\n{} seconds of load: 100-byte records, 64 KiB batches, 6 partitions.\n\
+        "\nUp to {seconds} seconds of load: 100-byte records, 64 KiB batches, 6 partitions.\n\
          It takes up to {} of disk until the demo ends; {} are free.\n",
-        budget.seconds, budget.needed, budget.free
+        budget.held, budget.free
     ))?;
-    let mut report = load(&broker, address, budget.seconds, device)?;
+    let mut report = load(&broker, address, seconds, budget, device)?;
     report.json["first_message_ms"] = json!(first_message.as_millis() as u64);
     match options.output {
         Output::Text => print_line(report.to_table())?,
@@ -160,21 +171,6 @@ fn run_scenario(
         broker.await_end();
     }
     Ok(())
-}
-
-fn disk_budget(directory: &Path, device: f64, quick: bool) -> Result<DiskBudget, Failure> {
-    let free = probe::free(directory);
-    let free =
-        free.map_err(|error| Failure::failed(format!("cannot get the free disk space: {error}")))?;
-    let budget = DiskBudget::find(free, device, if quick { 2 } else { LOAD_SECONDS });
-    match budget.seconds {
-        0 => Err(Failure::unavailable(format!(
-            "a second of load takes up to {} of disk, should leave {LEFT_BYTES_MIN}, and {free} \
-             are free: free some, or run the demo in a directory on another disk",
-            budget.needed
-        ))),
-        _ => Ok(budget),
-    }
 }
 
 /// Measures the idle disk's flushed write rate, in bytes per second.
@@ -199,14 +195,18 @@ fn load(
     broker: &BrokerOutput,
     address: SocketAddr,
     seconds: u64,
+    budget: DiskBudget,
     device: f64,
 ) -> Result<Report, Failure> {
     let mut plan = Plan::new(address, "load");
     plan.producers = 3;
     plan.length = Length::Time(Duration::from_secs(seconds));
-    let mut monitor = Monitor::new(broker, plan.warm_up.as_secs() + seconds);
+    // On a fast disk, a warm-up would use up the budget.
+    plan.warm_up = Duration::ZERO;
+    let mut monitor = Monitor::new(broker, Duration::from_secs(seconds), budget.records);
     let connector = Connector::plaintext();
-    let options = thalweg_load::Options::default();
+    let mut options = thalweg_load::Options::default();
+    options.records_max = Some(budget.records);
     let outcome = thalweg_load::run_with(&plan, options, &connector, &mut monitor);
     monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
@@ -257,7 +257,7 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
         partition: None,
         max_messages: Some(lines.len() as u64),
         until_end: false,
-        isolation_level: Default::default(),
+        isolation_level: IsolationLevel::ReadCommitted,
         format: Format::Text,
         broker,
     };

@@ -20,11 +20,13 @@ pub struct Monitor {
     pub disk_before: Option<DiskSample>,
     pub disk_after: Option<DiskSample>,
     last: (Duration, u64),
+    /// The time and the number of records, either of which ends the load.
+    end: (Duration, u64),
 }
 
 impl Monitor {
-    pub fn new(broker: &BrokerOutput, seconds: u64) -> Self {
-        let bar = ProgressBar::new(seconds * 10);
+    pub fn new(broker: &BrokerOutput, length: Duration, records_max: u64) -> Self {
+        let bar = ProgressBar::new(100);
         if let Ok(style) = ProgressStyle::with_template("  {bar:40} {elapsed:>4} {msg}") {
             bar.set_style(style);
         }
@@ -37,6 +39,7 @@ impl Monitor {
             disk_before: None,
             disk_after: None,
             last: (Duration::ZERO, 0),
+            end: (length, records_max),
         }
     }
 }
@@ -59,8 +62,9 @@ impl Observer for Monitor {
             .max(1e-6);
         let rate = (tick.produced_records - self.last.1) as f64 / seconds;
         self.last = (tick.since_begun, tick.produced_records);
-        self.bar
-            .set_position((tick.since_begun.as_millis() / 100) as u64);
+        let by_time = tick.since_begun.div_duration_f64(self.end.0);
+        let by_records = tick.produced_records as f64 / self.end.1 as f64;
+        (self.bar).set_position((100.0 * by_time.max(by_records)) as u64);
         self.bar
             .set_message(format!("{:.2} M records/s", rate / 1e6));
     }

@@ -1,6 +1,6 @@
 //! Writes numbered records to each partition, and reads them back.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,18 +24,30 @@ const FETCH_BYTES: i32 = 4 << 20;
 /// How long to wait without progress before missing records count as lost.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Produces until `is_over` is set. On return, every batch sent has been acknowledged.
+/// What the producers share.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Set when the time is over, or when a producer has failed or has used up the records.
+    pub is_over: AtomicBool,
+    /// The records that all producers have begun to send.
+    pub records: AtomicU64,
+}
+
+/// Produces until the load is over, or until all producers have sent `records_max`. On return,
+/// every batch sent has been acknowledged.
 pub fn write(
     servers: &[String],
     partition: i32,
-    is_over: &AtomicBool,
+    progress: &Progress,
+    records_max: u64,
 ) -> Result<Vec<Ack>, Failure> {
     let mut config = ProducerConfig::default();
     config.timeout = PRODUCE_TIMEOUT;
     let mut producer = Producer::new(connect(servers)?, config);
     let mut records = vec![ProducerRecord::default(); BATCH_RECORDS];
     let mut acks = Vec::new();
-    while !is_over.load(Ordering::Relaxed) {
+    let reserve = || (progress.records).fetch_add(BATCH_RECORDS as u64, Ordering::Relaxed);
+    while !progress.is_over.load(Ordering::Relaxed) && reserve() < records_max {
         let now_ms = jiff::Timestamp::now().as_millisecond();
         for (number, record) in (producer.sent..).zip(&mut records) {
             let value = record.value.get_or_insert_with(|| vec![b'.'; RECORD_BYTES]);

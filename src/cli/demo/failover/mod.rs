@@ -9,9 +9,8 @@ mod nodes;
 mod pace;
 mod tally;
 
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -20,11 +19,11 @@ use crate::{Failure, hint, print_line, program, topic};
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
 use thalweg_load::Verdict;
-use thalweg_runtime::probe;
 use thalweg_runtime::real::Stopper;
 
 use super::report::Report;
-use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free, showcase};
+use super::{DiskBudget, Printer, StopOnDrop, free_space, showcase};
+use clients::Progress;
 use nodes::{Nodes, StartedNode};
 use pace::{Ack, Pace};
 
@@ -34,25 +33,30 @@ const PARTITIONS: i32 = 6;
 /// Duration of the load before the kill, and again after it.
 const LOAD: Duration = Duration::from_secs(5);
 const LOAD_QUICK: Duration = Duration::from_secs(1);
-/// Free space required for three journals with a few seconds of load each.
+/// The free space of which the demo's share is enough for three brokers.
 const FREE_BYTES_MIN: ByteCount = ByteCount::mib(4 << 10);
-/// How often the load's state and the free space are polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the load's state is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the cluster demo. With `--stay`, the killed broker returns, and all run until Ctrl-C.
 pub fn run(options: &Demo) -> Result<u8, Failure> {
     let printer = Printer(options.output);
-    check_free(FREE_BYTES_MIN)?;
+    let budget = DiskBudget::new(free_space(FREE_BYTES_MIN)?, options.nodes.into(), 1);
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     // A second signal must not interrupt the brokers' cleanup.
     stopper.on_signals(true);
-    let (nodes, started) = Nodes::start(options.nodes, options.driver.clone(), printer)?;
+    let (nodes, started) = Nodes::start(
+        options.nodes,
+        options.driver.clone(),
+        budget.flags(),
+        printer,
+    )?;
     let nodes = Arc::new(nodes);
     let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let cluster = nodes.clone();
     let scenario = thread::spawn(move || {
         let _ended = ended;
-        run_scenario(&options, printer, &cluster, started)
+        run_scenario(&options, printer, &cluster, started, budget)
     });
     stopper.await_request();
     let stopped = nodes.stop();
@@ -74,6 +78,7 @@ fn run_scenario(
     printer: Printer,
     nodes: &Nodes,
     mut started: Vec<StartedNode>,
+    budget: DiskBudget,
 ) -> Result<(), Failure> {
     for one in &mut started {
         one.await_start(printer)?;
@@ -90,10 +95,14 @@ fn run_scenario(
     }
     let length = if options.quick { LOAD_QUICK } else { LOAD };
     printer.print(&format!(
-        "\n{} s of load with acks=all: {PARTITIONS} producers, one for each partition.\n",
+        "\nUp to {} s of load with acks=all: {PARTITIONS} producers, one for each partition.\n",
         (2 * length).as_secs()
     ))?;
-    let (acks, killed) = load(&servers, nodes, &mut started, length, printer)?;
+    let half = Half {
+        length,
+        records: budget.records / 2,
+    };
+    let (acks, killed) = load(&servers, nodes, &mut started, half, printer)?;
     describe(&broker, printer)?;
     printer.print("\nReading back what was written.\n")?;
     let verdict = clients::read_back(&servers, &acks)?;
@@ -165,30 +174,34 @@ fn describe(broker: &Broker, printer: Printer) -> Result<(), Failure> {
 
 type Acks = Vec<Vec<Ack>>;
 
-/// Writes for twice `length`, and kills a broker in the middle. Returns each partition's
+/// The limits of the load before the kill, and again after it.
+#[derive(Clone, Copy, Debug)]
+struct Half {
+    length: Duration,
+    records: u64,
+}
+
+/// Writes two halves, and kills a broker in the middle. Returns each partition's
 /// acknowledgements, and the time of the kill.
 fn load(
     servers: &[String],
     nodes: &Nodes,
     started: &mut Vec<StartedNode>,
-    length: Duration,
+    half: Half,
     printer: Printer,
 ) -> Result<(Acks, Instant), Failure> {
-    // Set when enough is written, or when a producer has failed.
-    let is_over = Arc::new(AtomicBool::new(false));
+    let progress = Arc::new(Progress::default());
     let producers = (0..PARTITIONS).map(|partition| {
-        let (servers, is_over) = (servers.to_vec(), is_over.clone());
+        let (servers, progress) = (servers.to_vec(), progress.clone());
         thread::spawn(move || {
-            let written = clients::write(&servers, partition, &is_over);
-            if written.is_err() {
-                is_over.store(true, Ordering::Relaxed);
-            }
+            let written = clients::write(&servers, partition, &progress, 2 * half.records);
+            progress.is_over.store(true, Ordering::Relaxed);
             written
         })
     });
     let producers: Vec<JoinHandle<_>> = producers.collect();
-    let killed = kill_busiest(servers, nodes, started, &is_over, length, printer);
-    is_over.store(true, Ordering::Relaxed);
+    let killed = kill_busiest(servers, nodes, started, &progress, half, printer);
+    progress.is_over.store(true, Ordering::Relaxed);
     let ended = producers.into_iter().map(|producer| {
         let ended = producer.join();
         ended.unwrap_or_else(|_| Err(Failure::failed("a producer panicked; see above")))
@@ -202,13 +215,11 @@ fn kill_busiest(
     servers: &[String],
     nodes: &Nodes,
     started: &mut Vec<StartedNode>,
-    is_over: &AtomicBool,
-    length: Duration,
+    progress: &Progress,
+    half: Half,
     printer: Printer,
 ) -> Result<Instant, Failure> {
-    let free = free();
-    let spare = ByteCount(free.0.saturating_sub(LEFT_BYTES_MIN.0) / 2);
-    wait_for_load(is_over, length, ByteCount(free.0 - spare.0));
+    wait_for_load(progress, half.length, half.records);
     let busiest = nodes::busiest_leader(servers)?;
     let mut brokers = started.iter();
     let index = brokers.position(|one| one.server == busiest.server);
@@ -230,22 +241,19 @@ fn kill_busiest(
     ))?;
     let killed = Instant::now();
     nodes.kill(victim.node)?;
-    wait_for_load(is_over, length, LEFT_BYTES_MIN);
+    wait_for_load(progress, half.length, u64::MAX);
     Ok(killed)
 }
 
-/// Waits for `length`, or until the load fails or free space drops below `floor`.
-fn wait_for_load(is_over: &AtomicBool, length: Duration, floor: ByteCount) {
+/// Waits for `length`, or until the load is over or has reached `records`.
+fn wait_for_load(progress: &Progress, length: Duration, records: u64) {
     let until = Instant::now() + length;
-    while Instant::now() < until && !is_over.load(Ordering::Relaxed) && free() >= floor {
+    while Instant::now() < until
+        && !progress.is_over.load(Ordering::Relaxed)
+        && progress.records.load(Ordering::Relaxed) < records
+    {
         thread::sleep(POLL_INTERVAL);
     }
-}
-
-/// Returns the free disk space. If unknown, returns the maximum and leaves the check to the
-/// brokers.
-fn free() -> ByteCount {
-    probe::free(Path::new(".")).unwrap_or(ByteCount(u64::MAX))
 }
 
 fn report(pace: &Pace, verdict: &Verdict) -> Report {

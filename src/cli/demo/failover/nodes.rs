@@ -20,6 +20,8 @@ pub struct Nodes {
     peers: Ports,
     /// The value of `--driver`, if any.
     driver: Option<String>,
+    /// Further flags of every broker.
+    flags: Vec<String>,
 }
 
 /// A started broker: its node id, output and client address.
@@ -34,12 +36,14 @@ impl Nodes {
     pub fn start(
         count: u16,
         driver: Option<String>,
+        flags: Vec<String>,
         printer: Printer,
     ) -> Result<(Self, Vec<StartedNode>), Failure> {
         let nodes = Self {
             running: Mutex::default(),
             peers: Ports::reserve(count)?,
             driver,
+            flags,
         };
         let started = (1..=count).map(|node| nodes.spawn(&mut lock(&nodes.running), node, printer));
         let started = started.collect::<Result<_, _>>()?;
@@ -72,6 +76,7 @@ impl Nodes {
         ))?;
         let mut flags = Vec::from(scratch::member_flags(node, peers));
         flags.extend(scratch::SMALL_BROKER.map(str::to_owned));
+        flags.extend_from_slice(&self.flags);
         let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), driver, &flags)?;
         running.insert(node, process);
         Ok(StartedNode {
