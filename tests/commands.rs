@@ -10,7 +10,7 @@ mod security;
 mod shares;
 mod transactions;
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{Broker, Scratch, system, wait_for};
@@ -61,6 +61,16 @@ fn run(address: &str, args: &str, input: &str) -> CommandOutput {
     wait_for_output(child)
 }
 
+/// Returns the first line on the standard error of a command, and then kills it.
+fn first_error_line(child: &mut Child) -> String {
+    let mut errors = BufReader::new(child.stderr.take().expect("piped")).lines();
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(errors.next()));
+    let line = receiver.recv_timeout(crate::support::TIMEOUT);
+    child.kill().and_then(|()| child.wait()).expect("ours");
+    line.expect("it is silent").expect("a line").expect("text")
+}
+
 /// Starts a broker and returns it with its address.
 fn start(scratch: &Scratch) -> (Broker, String) {
     start_with(scratch, &[])
@@ -87,6 +97,29 @@ fn json(text: &str) -> Value {
 /// Returns an address at which no process listens.
 fn unused_address() -> String {
     free_ports(1).expect("one is free")[0].to_string()
+}
+
+#[test]
+fn no_command_waits_in_silence() {
+    // Its connections are established, but never read.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let frozen = frozen.local_addr().map(|it| (it.to_string(), frozen));
+    let ((frozen, _listener), absent) = (frozen.expect("bound"), unused_address());
+    let cases = [
+        (&frozen, "produce t", "has not responded"),
+        (&frozen, "consume t --until-end", "has not responded"),
+        (&frozen, "group list", "has not responded"),
+        (&absent, "cluster status --wait", "no broker at"),
+        (&absent, "cluster balance --wait", "no broker at"),
+    ];
+
+    let started = cases.map(|(address, args, _)| command(address, args).spawn());
+
+    for (child, (_, args, reason)) in started.into_iter().zip(cases) {
+        let line = first_error_line(&mut child.expect("spawn failed"));
+        let is_explained = line.starts_with("thalweg: waiting for ") && line.contains(reason);
+        assert!(is_explained, "{args}: {line}");
+    }
 }
 
 #[test]

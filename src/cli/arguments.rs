@@ -367,12 +367,12 @@ pub struct Consume {
     /// Stop at the end offsets that the topic had when the command started.
     #[arg(long)]
     pub until_end: bool,
-    /// With read_committed, skip aborted transactions and do not read past an open transaction.
+    /// With read_uncommitted, also print the records of aborted and open transactions.
     #[arg(
         long,
         value_enum,
         value_name = "LEVEL",
-        default_value = "read_uncommitted"
+        default_value = "read_committed"
     )]
     pub isolation_level: IsolationLevel,
     /// Record format; `--output json` also selects json, in which bytes that are not UTF-8 are an
@@ -400,7 +400,7 @@ pub struct Demo {
     /// Keep the broker running at the end, with a light load to see in the console, until Ctrl-C.
     #[arg(long)]
     pub stay: bool,
-    /// Run the load for 2 seconds instead of 15 (10 with 3 nodes).
+    /// Run the load for at most 2 seconds instead of 15 (10 with 3 nodes).
     #[arg(long)]
     pub quick: bool,
     /// I/O driver of the brokers, as for `serve`.

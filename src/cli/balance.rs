@@ -82,8 +82,11 @@ fn wait(limit: Duration, admin: &Admin) -> Result<Report, Failure> {
         Ok::<Report, Failure>(report)
     };
     Retry::within(limit).run(attempt, |result| match result {
-        Ok(report) => !report.is_balanced() && report.hold != Some(Hold::Off),
-        Err(failure) => failure.is_retriable(),
+        Ok(report) => {
+            thalweg_client::explain_wait(&summary(report).replace('\n', " "));
+            !report.is_balanced() && report.hold != Some(Hold::Off)
+        }
+        Err(failure) => thalweg_client::is_worth_waiting(failure),
     })
 }
 

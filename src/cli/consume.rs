@@ -8,7 +8,7 @@ mod record;
 mod shutdown;
 
 use std::io::{BufWriter, StdoutLock, Write};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::arguments::{Consume, Format, Output};
 use super::{Failure, hint, stdout_failure};
@@ -17,14 +17,11 @@ use record::write_record;
 use thalweg_client::coordinator::KeyType;
 use thalweg_client::member::MemberStatus;
 use thalweg_client::offsets::{IsolationLevel, OffsetLookup};
-use thalweg_client::{Connector, Consumer, ConsumerConfig, Coordinator, Membership};
+use thalweg_client::{Connector, Consumer, ConsumerConfig, Coordinator, Membership, Waiting};
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_runtime::real::Stopper;
 
 pub(crate) use shutdown::leave_on_signal;
-
-/// The wait for existing records after which a hint explains it.
-const SLOW_READ: Duration = Duration::from_secs(5);
 
 /// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
 pub fn run(options: &Consume, connector: &Connector) -> Result<u8, Failure> {
@@ -52,6 +49,7 @@ pub(crate) fn run_with(
         is_explained: false,
         has_stopped_at_record: false,
         advanced_at: Instant::now(),
+        waiting: None,
     };
     match &options.group {
         Some(group) => printer.run_in_group(group, connector)?,
@@ -93,8 +91,9 @@ struct Printer<'a> {
     is_explained: bool,
     /// Whether the last poll failed at a record, and has flushed all records before it.
     has_stopped_at_record: bool,
-    /// When a poll last advanced a position, or found nothing to read.
+    /// When the last poll ended that was not held up.
     advanced_at: Instant,
+    waiting: Option<Waiting>,
 }
 
 impl Printer<'_> {
@@ -140,6 +139,7 @@ impl Printer<'_> {
         member: &mut Membership,
         stopper: &Stopper,
     ) -> Result<MemberStatus, Failure> {
+        self.waiting = None;
         let partitions = member.join()?;
         self.consumer.reassign(&partitions, &member.committed()?);
         self.is_explained = false;
@@ -183,17 +183,32 @@ impl Printer<'_> {
         self.out.flush().map_err(stdout_failure)?;
         self.has_stopped_at_record = has_failed;
         let round = round?;
-        let is_loading = self.consumer.is_idle && self.consumer.is_behind;
-        if !is_loading {
-            self.advanced_at = Instant::now();
+        let reason = self.obstacle(round.trouble.as_ref());
+        self.waiting = None;
+        match reason {
+            Some(reason) => self.waiting = Some(Waiting::since(self.advanced_at, || reason)),
+            None => self.advanced_at = Instant::now(),
         }
-        let is_brief = is_loading && self.advanced_at.elapsed() < SLOW_READ;
-        let is_waiting = self.consumer.is_idle && !self.consumer.is_done() && !is_brief;
-        if is_waiting && !self.is_explained && round.trouble.is_none() {
-            self.is_explained = true;
+        let is_waiting = self.consumer.is_idle && !self.consumer.is_done();
+        let is_ordinary = !self.consumer.is_behind && round.trouble.is_none();
+        if is_waiting && is_ordinary && !std::mem::replace(&mut self.is_explained, true) {
             hint(&format!("{} Ctrl-C ends it.", self.explanation()));
         }
         self.consumer.cluster.after(round)
+    }
+
+    /// Returns what has held up the last poll. Waiting for new records counts only if the command
+    /// is meant to end.
+    fn obstacle(&self, trouble: Option<&Failure>) -> Option<String> {
+        let consumer = &self.consumer;
+        if let Some(failure) = trouble {
+            return Some(failure.message.clone());
+        }
+        let is_held_up = consumer.is_behind
+            || consumer.is_blocked
+            || consumer.positions.is_empty()
+            || self.options.max_messages.is_some();
+        (consumer.is_idle && !consumer.is_done() && is_held_up).then(|| self.explanation())
     }
 
     /// Says how many offsets an open transaction has kept from being read.

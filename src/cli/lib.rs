@@ -147,6 +147,17 @@ pub fn main() -> ExitCode {
     ) {
         end_with_closed_pipe();
     }
+    // These have a log, or show their progress.
+    if !matches!(
+        arguments.command,
+        Command::Serve(_)
+            | Command::Mirror(Mirror::Run(_))
+            | Command::Demo(_)
+            | Command::Run(_)
+            | Command::Top(_)
+    ) {
+        thalweg_client::report_waits();
+    }
     match run(arguments) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use crate::cause::not_found;
 use crate::failures::connection_failure;
 use crate::{
-    ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, address_of, metadata_request,
-    requests,
+    ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, Waiting, address_of,
+    metadata_request, requests,
 };
 use thalweg_base::NodeId;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
@@ -167,9 +167,15 @@ impl Client {
         &mut self,
         action: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
+        let _waiting = Waiting::begin(|| no_response(&self.address));
         let result = action(self.connection.as_mut().expect("it is not dropped"));
         result.map_err(|error| self.failure_of(error))
     }
+}
+
+/// Describes the wait for a broker.
+pub(crate) fn no_response(address: &str) -> String {
+    format!("{address} has not responded yet; 'thalweg cluster status' may show why")
 }
 
 impl Drop for Client {

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::client::no_response;
 use crate::failures::{connection_failure, waits};
 use crate::retry::RETRY_TIMEOUT;
 use crate::{Client, ClientError, ClientSecurity, Connection, ConnectionConfig, Interface};
-use crate::{Failure, Pool, first_answer, lock};
+use crate::{Failure, Pool, Waiting, first_answer, lock};
 use thalweg_base::address::HostPort;
 use thalweg_wire::awaited::{Awaited, OWN_SOFTWARE};
 
@@ -124,6 +125,7 @@ impl Connector {
         query: impl Fn(Client) -> Option<T> + Copy + Send + 'static,
     ) -> Vec<(K, T)> {
         let deadline = Instant::now() + timeout;
+        let _waiting = Waiting::begin(|| "not every node has responded yet".to_owned());
         let (sender, receiver) = mpsc::channel();
         for (address, key) in addresses {
             let (sender, connector) = (sender.clone(), self.clone());
@@ -181,6 +183,7 @@ impl Connector {
         connect: fn(&Self, &str) -> Result<Client, Failure>,
         is_final: fn(&Failure) -> bool,
     ) -> Option<Result<Client, Failure>> {
+        let _waiting = Waiting::begin(|| no_response(&servers.join(" or ")));
         let attempts = servers.into_iter().map(|it| (it, self.clone(), connect));
         first_answer(
             attempts.collect(),
@@ -195,6 +198,7 @@ impl Connector {
         if let Some(connection) = pool.and_then(|it| it.take(address, &self.security)) {
             return Ok(self.client(connection, address));
         }
+        let _waiting = Waiting::begin(|| no_response(address));
         let local = self.local_addresses.get(address);
         let at = HostPort::parse(local.map_or(address, String::as_str), "--bootstrap-server")?;
         let unreachable =

@@ -201,7 +201,8 @@ impl Coordinator {
         RetryPolicy::with(policy.retry).repeat(attempt, |result| match result {
             Ok(reply) => (policy.retries_code)(code_of(reply)),
             Err(error) => {
-                error.failure.is_retriable() && (policy.reconnects || error.lookup_code.is_some())
+                crate::is_worth_waiting(&error.failure)
+                    && (policy.reconnects || error.lookup_code.is_some())
             }
         })
     }

@@ -35,6 +35,7 @@ mod tls;
 
 mod bootstrap;
 mod retry;
+mod waiting;
 
 mod cluster;
 mod leaders;
@@ -84,9 +85,10 @@ pub use membership::Membership;
 pub use node_numbers::NodeNumbers;
 pub use pool::Pool;
 pub use producer::{Producer, ProducerConfig, ProducerRecord};
-pub use retry::{Retry, RetryPolicy};
+pub use retry::{Retry, RetryPolicy, is_worth_waiting};
 pub use security::ClientSecurity;
 pub use stream::Stream;
+pub use waiting::{Waiting, explain_wait, report_waits};
 
 /// The version limit that allows the latest version of a request.
 pub const NEWEST: i16 = i16::MAX;

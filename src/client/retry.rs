@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::{Connector, Failure};
+use crate::{Connector, Failure, Waiting, explain_wait};
 
 /// Default retry timeout. Covers a failover (Kafka's broker.session.timeout.ms is 9 s) and,
 /// usually, log recovery after a restart.
@@ -32,6 +32,7 @@ impl Retry {
     }
 
     /// Repeats `attempt` while its outcome `is_retriable`, until the timeout. Returns the last one.
+    /// `is_retriable` should say why with `explain_wait`.
     pub fn run<T>(self, attempt: impl FnMut() -> T, is_retriable: impl Fn(&T) -> bool) -> T {
         let mut policy = RetryPolicy::with(self);
         policy.since = Some(Instant::now());
@@ -92,7 +93,7 @@ impl RetryPolicy {
 
     /// Calls `attempt` until it succeeds, fails with a non-retriable error, or the timeout expires.
     pub fn run<T>(self, attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-        self.repeat(attempt, |it| it.as_ref().is_err_and(Failure::is_retriable))
+        self.repeat(attempt, |it| it.as_ref().is_err_and(is_worth_waiting))
     }
 
     /// Repeats `attempt` while its outcome `is_retriable`, until the timeout. Returns the last one.
@@ -101,6 +102,7 @@ impl RetryPolicy {
         mut attempt: impl FnMut() -> T,
         is_retriable: impl Fn(&T) -> bool,
     ) -> T {
+        let _waiting = Waiting::begin(|| "a request fails, and is retried".to_owned());
         loop {
             let outcome = attempt();
             if !is_retriable(&outcome) || !self.back_off() {
@@ -111,6 +113,8 @@ impl RetryPolicy {
 
     /// Sleeps before the next attempt, or returns `failure` if the timeout has expired.
     pub fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
+        let start = self.since.unwrap_or_else(Instant::now);
+        let _waiting = Waiting::since(start, || failure.message.clone());
         self.back_off().then_some(()).ok_or(failure)
     }
 
@@ -130,6 +134,12 @@ impl RetryPolicy {
     pub fn reset(&mut self) {
         self.since = None;
     }
+}
+
+/// Returns whether a failure is retriable, and gives it as the reason of the current wait.
+pub fn is_worth_waiting(failure: &Failure) -> bool {
+    explain_wait(&failure.message);
+    failure.is_retriable()
 }
 
 impl Connector {

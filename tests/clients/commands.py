@@ -346,7 +346,8 @@ def main():
         differences += 1
         print(f"DIFFERS: a consumer of what comes\n  {found[0]}\n  {found[1]}")
     found = [committed(address) for address in (ours, reference)]
-    if found != [[["0", "1", "2", "3"]] * 4 + [["0", "2"]] * 2] * 2:
+    # Without the flag, only Apache's consumer prints aborted records.
+    if found != [[["0", "2"]] + [["0", "1", "2", "3"]] * 3 + [["0", "2"]] * 2] * 2:
         differences += 1
         print(f"DIFFERS: consumers of transactions\n  {found[0]}\n  {found[1]}")
     print(f"{len(commands) + 3} commands, {differences} with other words from the two brokers")

@@ -8,7 +8,7 @@ use thalweg::wire::messages::{
     InitProducerIdResponse, TopicName, TransactionalId,
 };
 
-use super::{FAILED, json, run, run_ok, start};
+use super::{FAILED, command, first_error_line, json, run, run_ok, start};
 use crate::support::client::produce_request;
 use crate::support::{Client, Scratch, wait_for};
 
@@ -89,7 +89,7 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
         run_ok(&address, &words, "")
     };
 
-    assert_eq!(read(""), "0\n1\n2\n3\n");
+    assert_eq!(read(""), "0\n2\n");
     let all = read(" --isolation-level read_uncommitted");
     assert_eq!(all, "0\n1\n2\n3\n");
     for group in ["", " --group g"] {
@@ -104,8 +104,13 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
             "",
         )
     };
-    assert_eq!(last("2"), "2\n3\n");
-    assert_eq!(last("2 --isolation-level read_committed"), "0\n2\n");
+    assert_eq!(last("2 --isolation-level read_uncommitted"), "2\n3\n");
+    assert_eq!(last("2"), "0\n2\n");
+    // Also in a script, a command says why it does not end.
+    let mut held = command(&address, "consume t --from-beginning --max-messages 3");
+    let mut held = held.spawn().expect("spawn failed");
+    let line = first_error_line(&mut held);
+    assert!(line.contains(" s: An open transaction holds up"), "{line}");
     assert_eq!(broker.stop().0, Some(0));
 }
 

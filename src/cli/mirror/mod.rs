@@ -88,6 +88,7 @@ fn verify(
     options.rate = rate;
     let net = clusters.connect(BOTH)?;
     super::hint("Reading both sides; --rate sets how fast.");
+    let _waiting = thalweg_client::Waiting::begin(|| "both sides are being read".to_owned());
     report::verification(
         &net.block_on(mirror::verify(&net, &options, topics))?,
         output,
@@ -131,6 +132,8 @@ fn promote(
         net.block_on(mirror::promote_forced(&net, &timing, topics))
     } else {
         super::hint("The source must stay unchanged for 10 s.");
+        let reason = || "the source must stay unchanged, and the copy must be complete".to_owned();
+        let _waiting = thalweg_client::Waiting::begin(reason);
         net.block_on(mirror::promote(&net, &clusters.options(skip), topics))
     };
     report::promoted(&promoted?)

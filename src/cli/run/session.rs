@@ -137,8 +137,12 @@ impl Session {
         nodes: &mut Nodes,
         attempt: impl Fn(&mut Self, &mut Nodes) -> Result<Result<(), Failure>, End>,
     ) -> Result<(), End> {
-        let started = Instant::now();
+        let (started, mut is_reported) = (Instant::now(), false);
         while let Err(failure) = attempt(self, nodes)? {
+            if started.elapsed() > TIMEOUT / 4 && !std::mem::replace(&mut is_reported, true) {
+                let seconds = started.elapsed().as_secs();
+                eprintln!("thalweg: waiting for {seconds} s: {}", failure.message);
+            }
             if started.elapsed() > TIMEOUT {
                 let message = format!("after {} s, {}", TIMEOUT.as_secs(), failure.message);
                 return Err(Failure::failed(message).into());

@@ -36,6 +36,7 @@ pub fn run(options: &Verify, connector: &Connector) -> Result<u8, Failure> {
     let verification = Verification::prepare(&admin, &options.topics, options.rate)?;
     let mut report = Report::new(verification.client.node_numbers());
     hint("Reading every replica; --rate sets how fast.");
+    let _waiting = thalweg_client::Waiting::begin(|| "every replica is being read".to_owned());
     report.bytes_read =
         verification.run(&mut |topic, partition, outcome| report.add(topic, partition, outcome))?;
     options.broker.print(&report, report.to_json())?;

@@ -110,6 +110,7 @@ impl Driver {
     /// Runs a procedure that uses this driver.
     pub fn block_on<T>(&self, command: impl Future<Output = T>) -> T {
         let mut command = pin!(command);
+        let mut silent_since = Instant::now();
         loop {
             self.wake_at.set(Ticks::MAX);
             let polled = command
@@ -119,7 +120,12 @@ impl Driver {
                 return result;
             }
             let wait = Duration::from_nanos(time_left(self.now(), self.wake_at.get()).0);
+            let reason = || "a broker has not responded yet".to_owned();
+            let _waiting = crate::Waiting::since(silent_since, reason);
             let first = self.completions.1.recv_timeout(wait.min(POLL_INTERVAL));
+            if first.is_ok() || self.calls.borrow().is_empty() {
+                silent_since = Instant::now();
+            }
             for (id, result) in first.into_iter().chain(self.completions.1.try_iter()) {
                 if let Some(pending) = self.calls.borrow_mut().get_mut(&id) {
                     pending.result = Some(result);
