@@ -20,16 +20,18 @@ pub enum BrokerKind {
     ThalwegPorts,
     ThalwegRelaxed,
     ThalwegAuto,
+    ThalwegUnvalidated,
 }
 
 /// The broker kinds that `--against` accepts by name.
-const KINDS: [BrokerKind; 6] = [
+const KINDS: [BrokerKind; 7] = [
     BrokerKind::Kafka,
     BrokerKind::KafkaFlushed,
     BrokerKind::ThalwegNode,
     BrokerKind::ThalwegPorts,
     BrokerKind::ThalwegRelaxed,
     BrokerKind::ThalwegAuto,
+    BrokerKind::ThalwegUnvalidated,
 ];
 
 impl BrokerKind {
@@ -42,6 +44,7 @@ impl BrokerKind {
             Self::ThalwegPorts => "thalweg-ports",
             Self::ThalwegRelaxed => RELAXED,
             Self::ThalwegAuto => "thalweg-auto",
+            Self::ThalwegUnvalidated => "thalweg-unvalidated",
         }
     }
 

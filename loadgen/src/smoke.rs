@@ -47,6 +47,7 @@ impl SmokeArguments {
                 cache_bytes: None,
                 layout: None,
                 is_relaxed: false,
+                skips_validation: false,
                 membership: None,
                 tls: None,
             };

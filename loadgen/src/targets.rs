@@ -42,7 +42,8 @@ pub struct BrokerArguments {
     /// The brokers to compare with. Started by loadgen: `kafka`, with its defaults, which
     /// acknowledges from the page cache; `kafka-flushed`, with flush.messages=1, which acknowledges
     /// from the disk as Thalweg does; `thalweg-relaxed`, with Kafka's flush.messages, which
-    /// acknowledges before the flush; `thalweg-node` and `thalweg-auto`, with that listener.layout,
+    /// acknowledges before the flush; `thalweg-unvalidated`, which does not validate compressed
+    /// batches; `thalweg-node` and `thalweg-auto`, with that listener.layout,
     /// which both equal the default; `thalweg-ports`, with listener.layout=ports, a port per
     /// shard and no connection migration. Or NAME=HOST:PORT for any running Kafka-protocol broker
     /// (separate a cluster's addresses by commas): topics named loadgen-* are created
@@ -226,6 +227,7 @@ impl BrokerArguments {
             | BrokerKind::ThalwegNode
             | BrokerKind::ThalwegPorts
             | BrokerKind::ThalwegAuto
+            | BrokerKind::ThalwegUnvalidated
             | BrokerKind::ThalwegRelaxed => self.thalweg(started, self.cores),
             BrokerKind::Kafka => self.kafka(name, false),
             BrokerKind::KafkaFlushed => self.kafka(name, true),
@@ -384,6 +386,7 @@ impl BrokerArguments {
                     _ => None,
                 },
                 is_relaxed: variant == BrokerKind::ThalwegRelaxed,
+                skips_validation: variant == BrokerKind::ThalwegUnvalidated,
                 membership,
                 tls: tls.clone(),
             };

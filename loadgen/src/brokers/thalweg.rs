@@ -27,6 +27,8 @@ pub struct Thalweg {
     pub layout: Option<&'static str>,
     /// Whether topics acknowledge before the flush by default.
     pub is_relaxed: bool,
+    /// Whether compressed batches are stored without validation.
+    pub skips_validation: bool,
     /// The node's cluster, or `None` for a standalone node.
     pub membership: Option<Membership>,
     /// The files of an SSL listener, or `None` for plaintext.
@@ -73,12 +75,10 @@ impl Thalweg {
         if let Some(layout) = self.layout {
             command.args(["--listener-layout", layout]);
         }
-        if self.is_relaxed {
-            command.args([
-                "--override",
-                &format!("log.flush.interval.messages={}", i64::MAX),
-            ]);
-        }
+        command.args(
+            self.topic_defaults()
+                .flat_map(|it| ["--override".to_owned(), it]),
+        );
         if let Some(membership) = &self.membership {
             command.args(["--node-id", &membership.node.to_string()]);
             command.args(["--peers", &membership.peers(), "--shards", "1"]);
@@ -97,6 +97,14 @@ impl Thalweg {
         broker.metrics = Some(metrics);
         broker.data = Some(directory.join("data"));
         Ok(broker)
+    }
+
+    /// Returns the defaults of topics that differ from the broker's own.
+    fn topic_defaults(&self) -> impl Iterator<Item = String> {
+        let relaxed =
+            (self.is_relaxed).then(|| format!("log.flush.interval.messages={}", i64::MAX));
+        let unvalidated = (self.skips_validation).then_some("compression.validation.enable=false");
+        relaxed.into_iter().chain(unvalidated.map(str::to_owned))
     }
 
     /// Returns one more than the CPU count for a cluster node. That disables pinning, which would
