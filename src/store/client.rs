@@ -63,6 +63,19 @@ impl Store {
         self.wait(async move { bucket.folders(&prefix).await }, timeout)
     }
 
+    /// Like `call`, and returns whether a listing of `prefix`, which must have two objects,
+    /// continues after its first page.
+    ///
+    /// # Errors
+    /// See `StoreError`.
+    pub fn continues_listings(&self, prefix: &str, timeout: Duration) -> Result<bool, StoreError> {
+        let (bucket, prefix) = (self.bucket.clone(), prefix.to_owned());
+        self.wait(
+            async move { bucket.continues_listings(&prefix).await },
+            timeout,
+        )
+    }
+
     fn wait<T: Send + 'static>(
         &self,
         request: impl Future<Output = Result<T, StoreError>> + Send + 'static,

@@ -10,6 +10,7 @@
 mod bucket;
 mod causes;
 mod client;
+mod deadline;
 mod location;
 mod providers;
 

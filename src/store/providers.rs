@@ -10,17 +10,23 @@ use std::sync::Arc;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::list::PaginatedListStore;
 use object_store::{ObjectStore, RetryConfig};
 
 use crate::bucket::BucketConfig;
 use crate::causes::Secrets;
-use thalweg_runtime::store::STORE_TIMEOUT;
+use crate::deadline::Deadlines;
 
 /// The file that `gcloud auth application-default login` writes, below the home directory.
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
+/// The client of a provider.
+pub(crate) trait Client: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> Client for T {}
+
 /// A client, or the reason why it has no credentials.
-pub(crate) type Remote = Result<Arc<dyn ObjectStore>, String>;
+pub(crate) type Remote = Result<Arc<dyn Client>, String>;
 
 /// The type of a provider's option names, and what this module must know about that provider.
 pub(crate) trait Key: FromStr + AsRef<str> + Copy {
@@ -36,21 +42,23 @@ pub(crate) trait Key: FromStr + AsRef<str> + Copy {
     const ADVICE: &str;
 
     fn has_credentials(options: &Options<Self>) -> bool;
-    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn ObjectStore>>;
+    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn Client>>;
 }
 
 /// Options with their values. Of two with the same key, the later one counts.
 pub(crate) struct Options<K>(Vec<(K, String)>);
 
-/// Returns the client for `bucket`, without any network access, and the values to hide.
+/// Returns the client for `bucket`, without any network access, the values to hide, and the
+/// deadlines of its requests.
 pub(crate) fn open<K: Key>(
     bucket: &str,
     config: &BucketConfig,
-) -> Result<(Remote, Secrets), String> {
+) -> Result<(Remote, Secrets, Deadlines), String> {
     let mut options = Options::<K>::read(config)?;
     let values = options.0.iter();
     let secrets = Secrets::new(values.map(|(key, value)| (key.as_ref(), value.as_str())));
     let is_plaintext = options.is_plaintext()?;
+    let deadlines = Deadlines::new(options.has("timeout"));
     let is_half_given = options.has("aws_access_key_id") != options.has("aws_secret_access_key");
     if !K::has_credentials(&options) && (is_half_given || !config.allows_metadata_service) {
         let message = format!(
@@ -58,9 +66,10 @@ pub(crate) fn open<K: Key>(
              with remote.log.storage.metadata.credentials.enable=true",
             K::ADVICE
         );
-        return Ok((Err(message), secrets));
+        return Ok((Err(message), secrets, deadlines));
     }
-    options.set_default("timeout", &format!("{}ns", STORE_TIMEOUT.0));
+    // The library's limit is the same for all sizes, so it applies only if the option sets it.
+    options.set_default("timeout", "1day");
     // S3 closes a connection after 20 idle seconds, and a request on it would fail.
     options.set_default("pool_idle_timeout", "15s");
     options.set_default("disable_bulk_delete", "true");
@@ -75,7 +84,7 @@ pub(crate) fn open<K: Key>(
         built = K::build(&options, bucket);
     }
     match built {
-        Ok(client) => Ok((Ok(client), secrets)),
+        Ok(client) => Ok((Ok(client), secrets, deadlines)),
         Err(error) => Err(secrets.describe_setup(&error)),
     }
 }
@@ -217,7 +226,7 @@ impl Key for AmazonS3ConfigKey {
         }
     }
 
-    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn ObjectStore>> {
+    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn Client>> {
         let builder = options.apply(AmazonS3Builder::new(), AmazonS3Builder::with_config);
         let builder = builder.with_bucket_name(bucket).with_retry(no_retries());
         Ok(Arc::new(builder.build()?))
@@ -242,7 +251,7 @@ impl Key for GoogleConfigKey {
         Self::CREDENTIALS.iter().any(|it| options.has(it)) || options.is_on("google_skip_signature")
     }
 
-    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn ObjectStore>> {
+    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn Client>> {
         let builder = GoogleCloudStorageBuilder::new();
         let builder = options.apply(builder, GoogleCloudStorageBuilder::with_config);
         let builder = builder.with_bucket_name(bucket).with_retry(no_retries());
@@ -285,7 +294,7 @@ impl Key for AzureConfigKey {
             }
     }
 
-    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn ObjectStore>> {
+    fn build(options: &Options<Self>, bucket: &str) -> object_store::Result<Arc<dyn Client>> {
         let builder = MicrosoftAzureBuilder::new();
         let builder = options.apply(builder, MicrosoftAzureBuilder::with_config);
         let builder = builder.with_container_name(bucket).with_retry(no_retries());

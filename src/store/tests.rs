@@ -182,6 +182,31 @@ fn only_a_missing_object_is_not_found_and_its_deletion_succeeds() {
 }
 
 #[test]
+fn a_store_that_ends_its_listings_after_one_page_is_noticed() {
+    let continues = |rest: &str| {
+        let object =
+            "<Key>a/b/p/k</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+        let page =
+            format!("<ListBucketResult><Contents>{object}</Contents>{rest}</ListBucketResult>");
+        let (endpoint, requests) = serve("200 OK", page);
+        let result = s3_at(&endpoint).continues_listings("p", WAIT);
+        assert!(
+            requests
+                .try_recv()
+                .expect("a request")
+                .contains("max-keys=1")
+        );
+        result
+    };
+
+    assert_eq!(continues("<IsTruncated>true</IsTruncated>"), Ok(false));
+    assert_eq!(
+        continues("<NextContinuationToken>t</NextContinuationToken>"),
+        Ok(true)
+    );
+}
+
+#[test]
 fn a_closed_port_and_a_silent_server_are_named() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let endpoint = format!("http://{}", listener.local_addr().expect("an address"));

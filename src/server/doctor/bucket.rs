@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use thalweg_admin::BrokerConfig;
 use thalweg_base::failure::Failure;
 use thalweg_client::Connector;
-use thalweg_runtime::store::{ObjectBody, StoreOp, StoreOutput};
+use thalweg_runtime::store::{ObjectBody, StoreError, StoreOp, StoreOutput};
 use thalweg_store::Store;
 use thalweg_wire::codes::CLEANUP_HOLDS;
 
@@ -51,10 +51,38 @@ pub fn check(broker: &BrokerConfig) -> Result<Vec<Finding>, Failure> {
         findings.push(Finding::ok(AREA, what, found).problem([""; 0]));
         // The other operations need the object.
         if what == "put" {
-            break;
+            return Ok(findings);
         }
     }
+    if pages_listings(&store) == Ok(false) {
+        let found = format!(
+            "{url}: a listing ends after its first page, so most objects of a large partition \
+             would count as missing. The store must support ListObjectsV2"
+        );
+        findings.push(Finding::ok(AREA, "paging", found).problem([""; 0]));
+    }
     Ok(findings)
+}
+
+/// Stores two objects, and returns whether a listing finds both with pages of one.
+fn pages_listings(store: &Store) -> Result<bool, StoreError> {
+    let prefix = scratch_prefix();
+    let keys = ["first", "second"].map(|name| format!("{prefix}/{name}"));
+    let put = |key| {
+        let body = ObjectBody::new(|| vec![CONTENT.into()]);
+        store.call(StoreOp::Put { key, body }, TIMEOUT).map(drop)
+    };
+    let stored = keys.clone().into_iter().try_for_each(put);
+    let result = stored.and_then(|()| store.continues_listings(&prefix, TIMEOUT));
+    for key in keys {
+        // The probe `delete` reports a store that refuses this.
+        let _ = store.call(StoreOp::Delete { key }, TIMEOUT);
+    }
+    result
+}
+
+fn scratch_prefix() -> String {
+    format!("doctor/{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Returns what keeps the broker at `listen`, if one runs there, from moving records. Only it can
@@ -68,7 +96,7 @@ pub fn check_running(connector: &Connector, listen: &str) -> Option<Finding> {
 }
 
 fn probes() -> [Probe; 5] {
-    let prefix = format!("doctor/{}", uuid::Uuid::new_v4().simple());
+    let prefix = scratch_prefix();
     let key = || format!("{prefix}/probe");
     let list = || StoreOp::List {
         prefix: prefix.clone(),
