@@ -9,9 +9,13 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::arguments::Broker;
+use super::recover::tiered_advice;
 use super::table::Table;
+use thalweg_client::admin::Admin;
+use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::admin::elections::{Offline, find_offline};
 use thalweg_client::{Connector, NodeNumbers};
+use thalweg_log::REMOTE_STORAGE_ENABLE;
 
 /// Flags of `cluster elect`.
 #[derive(Args, Clone, Debug)]
@@ -39,11 +43,24 @@ pub fn run(options: &Elect, connector: &Connector) -> Result<u8, Failure> {
         admin.elect_unclean(&mut offline)?;
     }
     let partitions = Value::from_iter(offline.iter().map(to_json));
-    let json = json!({ "executed": options.execute, "partitions": partitions });
-    let text = report(&offline, options.execute, client.node_numbers());
+    let losing = offline.iter().filter(|it| it.may_lose_records());
+    let mut tiered = Vec::from_iter(losing.map(|it| it.topic.clone()));
+    tiered.dedup();
+    // The election must work for a user who may not read configs.
+    tiered.retain(|topic| is_tiered(&admin, topic).unwrap_or(false));
+    let json = json!({ "executed": options.execute, "partitions": partitions, "tiered": tiered });
+    let text = report(&offline, options.execute, client.node_numbers()) + &tiered_advice(&tiered);
     options.broker.print(text, json)?;
     let has_failed = |it: &Offline| matches!(it.outcome, Some(Err(_)));
     Ok(u8::from(offline.iter().any(has_failed)))
+}
+
+fn is_tiered(admin: &Admin, topic: &str) -> Result<bool, Failure> {
+    let configs = admin.describe_configs(ConfigResource::Topic(topic))?;
+    let found = (configs.iter()).find(|it| it.name.as_str() == REMOTE_STORAGE_ENABLE);
+    Ok(found
+        .and_then(|it| it.value.as_deref())
+        .is_some_and(|it| it.eq_ignore_ascii_case("true")))
 }
 
 fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> String {

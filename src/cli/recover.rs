@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
+use thalweg_client::nonblocking::tasks::some_of;
 use thalweg_server::data_dir::{self, DataDir, disks, journals};
 use thalweg_server::offline::accept_metadata::accept;
-use thalweg_server::offline::recovery::{self, RecoveryReport};
+use thalweg_server::offline::recovery::{self, RecoveryReport, tiered_topics};
 
 use super::arguments::Output;
 use super::{Failure, paths, print_line};
@@ -34,6 +35,10 @@ pub struct Recover {
     /// Instead of a recovery: declare that the directories were restored from a backup.
     #[arg(long, conflicts_with_all = ["join", "survivor", "accept_metadata"])]
     pub restored: bool,
+    /// With --restored: let the node write to the bucket of tiered storage, because no other
+    /// cluster uses it any more.
+    #[arg(long, requires = "restored")]
+    pub write_bucket: bool,
     /// Instead of a recovery: create the shards of a replaced disk again, without their records.
     #[arg(long, conflicts_with_all = ["join", "survivor", "accept_metadata", "restored"])]
     pub replaced_disk: bool,
@@ -67,20 +72,52 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// With `--execute`, makes the coordinators replace each producer id of the backup once.
+/// With `--execute`, makes the coordinators replace each producer id of the backup once, and keeps
+/// the node from writing to the bucket, which its original may still use.
 fn declare_restore(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
-    let next_id = journals::open_metadata(dir)?.metadata().next_producer_id();
+    let log = journals::open_metadata(dir)?;
+    let (next_id, tiered) = (
+        log.metadata().next_producer_id(),
+        tiered_topics(log.metadata()),
+    );
+    let uses_bucket = !tiered.is_empty() || log.metadata().tiers().identity.is_some();
+    let is_read_only = uses_bucket && !options.write_bucket;
+    drop(log);
     if options.execute {
         let mut manifest = dir.manifest.clone();
         manifest.restored_below = Some(next_id);
+        manifest.is_bucket_read_only = is_read_only;
         dir.rewrite(manifest)?;
     }
     let text = "The next producer of each transactional id gets a new producer id, which fences \
                 the earlier ones. In a cluster, run this on every node before any starts.";
-    print_outcome(
-        options,
-        &with_next_step(options, text),
-        json!({ "replaces_producer_ids_below": next_id }),
+    let bucket = match is_read_only {
+        true => {
+            "\nThe node only reads the bucket of tiered storage, because the original may still \
+             use it. If that is gone for good, repeat this command with --write-bucket."
+        }
+        false => "",
+    };
+    let json = json!({
+        "replaces_producer_ids_below": next_id,
+        "tiered": tiered,
+        "bucket_read_only": is_read_only,
+    });
+    let text = format!("{text}{bucket}{}", tiered_advice(&tiered));
+    print_outcome(options, &with_next_step(options, &text), json)
+}
+
+/// Returns the lines on what a loss of local records means for the `tiered` topics, if any.
+pub(super) fn tiered_advice(tiered: &[String]) -> String {
+    if tiered.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\nThese topics are tiered: {}. Their objects stay in the bucket, unless you delete the \
+         topic. A partition that loses records which the bucket has does not serve those, and \
+         stops moving. Save them with 'thalweg tier restore TOPIC --to NAME', and then run \
+         'thalweg tier abandon TOPIC --conflicting'.",
+        some_of(tiered)
     )
 }
 
@@ -89,7 +126,11 @@ fn replace_disk(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
     let shards = disks::replace_missing(dir, false)?;
     let log = journals::open_metadata(dir)?;
     let lost = disks::unreplicated(log.metadata(), dir.manifest.node, &shards);
-    let json = json!({ "shards": shards, "lost": lost });
+    let mut tiered = tiered_topics(log.metadata());
+    tiered.retain(|topic| {
+        (lost.iter()).any(|it| it.rsplit_once('-').is_some_and(|it| it.0 == topic))
+    });
+    let json = json!({ "shards": shards, "lost": lost, "tiered": tiered });
     if shards.is_empty() {
         return print_outcome(options, "No shard is missing.", json);
     }
@@ -108,8 +149,9 @@ fn replace_disk(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> {
         ""
     };
     let text = format!(
-        "The shards {shards:?} start empty{refill}.\n{}The old disk cannot be put back.{advice}",
-        listed("have no other replica, and lose all their records", &lost)
+        "The shards {shards:?} start empty{refill}.\n{}The old disk cannot be put back.{advice}{}",
+        listed("have no other replica, and lose all their records", &lost),
+        tiered_advice(&tiered)
     );
     print_outcome(options, &with_next_step(options, &text), json)
 }
@@ -139,8 +181,10 @@ fn accept_metadata(options: &Recover, dir: &mut DataDir) -> Result<u8, Failure> 
     let shards = accept(dir, options.execute)?;
     let unknown: usize = shards.iter().map(|it| it.unknown).sum();
     let shards = Vec::from_iter(shards.iter().map(|it| it.shard.0));
-    let text = acceptance_text(&shards, unknown, options.execute);
-    let json = json!({ "shards": shards, "unknown_to_metadata": unknown });
+    let mut tiered = tiered_topics(journals::open_metadata(dir)?.metadata());
+    tiered.retain(|_| !shards.is_empty());
+    let text = acceptance_text(&shards, unknown, options.execute) + &tiered_advice(&tiered);
+    let json = json!({ "shards": shards, "unknown_to_metadata": unknown, "tiered": tiered });
     print_outcome(options, &text, json)
 }
 
@@ -174,6 +218,7 @@ fn to_json(report: &RecoveryReport, is_executed: bool) -> serde_json::Value {
         "in_sync": report.in_sync,
         "older": report.older,
         "lost": report.lost,
+        "tiered": report.tiered,
         "unknown_to_metadata": report.unknown,
         "executed": is_executed,
         "new_cluster_id": is_executed.then_some(&report.recovery.to),
@@ -248,7 +293,7 @@ fn to_text(report: &RecoveryReport, options: &Recover) -> String {
              --execute"
         )
     };
-    text + &unknown_warning(report, "")
+    text + &tiered_advice(&report.tiered) + &unknown_warning(report, "")
 }
 
 /// Returns the report's last line, or an empty string if the metadata is as new as the shards.
@@ -315,6 +360,7 @@ mod tests {
             join: None,
             accept_metadata: false,
             restored: false,
+            write_bucket: false,
             replaced_disk: false,
             execute: true,
             output: Output::Text,

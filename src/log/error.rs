@@ -84,6 +84,8 @@ pub enum LogError {
     Remote,
     /// The object store has lost the records of `first..end` (CORRUPT_MESSAGE).
     RemoteMissing { first: Offset, end: Offset },
+    /// The node was restored from a backup, and may not change the bucket (POLICY_VIOLATION).
+    RemoteReadOnly,
     /// A new leader's high watermark may still be behind the previous leader's
     /// (OFFSET_NOT_AVAILABLE).
     EndNotKnown,

@@ -314,6 +314,7 @@ impl Startup<'_> {
             config.apply(broker.clone());
             config.defaults.accepted_history = manifest.accepted_history.get(&shard.id.0).copied();
             config.defaults.restored_below = manifest.restored_below.unwrap_or(0);
+            config.defaults.is_bucket_read_only = manifest.is_bucket_read_only;
             memory.limit_shard(&mut config);
             config
         });

@@ -103,6 +103,7 @@ impl Shard {
         if let Some(metadata) = self.metadata.image().filter(|_| self.is_tiering_open()) {
             let (replicas, turn) = (&mut self.replicas, &mut self.turn);
             let (journal, log) = (&mut replicas.journal, &mut replicas.partitions);
+            replicas.tiering.settings.is_read_only = self.config.defaults.is_bucket_read_only;
             let mut context =
                 Context::new(journal, log, metadata, &mut turn.random, turn.now.ticks);
             work(&mut replicas.tiering, &mut context);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::format::{Chunk, Footer};
 use super::key::{DataObject, Object};
-use super::load::Loaded;
+use super::loaded::Loaded;
 use thalweg_base::crc::crc32c;
 use thalweg_journal::Slice;
 use thalweg_log::{Aborted, Offset};

@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::cache::{Cache, ObjectId};
-use super::format::{FOOTER_GUESS_BYTES, Footer, FooterError};
+use super::format::{Chunk, FOOTER_GUESS_BYTES, Footer, FooterError};
 use super::key::Object;
 use super::locate::{ChunkPlace, Located, Unreadable};
 use super::store::{Kind, Purpose, Response, unexpected_output};
@@ -52,6 +53,8 @@ pub(super) struct Downloads {
     requested_at: BTreeMap<Wanted, Ticks>,
     /// The partitions whose readers have waited since the last tick.
     waiting: BTreeSet<StreamId>,
+    /// The objects whose last read the store has refused, and when.
+    failed_at: BTreeMap<ObjectId, Ticks>,
     /// Whether the first wanted offset lacks memory. Nothing else gets any until it has.
     pub lacks_memory: bool,
     /// An estimate of the number of readers, among whom the memory is divided.
@@ -73,6 +76,7 @@ pub(super) struct FooterRead {
 pub(super) struct ChunksRead {
     stream: StreamId,
     id: ObjectId,
+    footer: Arc<Footer>,
     chunks: Range<usize>,
 }
 
@@ -92,6 +96,7 @@ impl Downloads {
             wanted: VecDeque::new(),
             requested_at: BTreeMap::new(),
             waiting: BTreeSet::new(),
+            failed_at: BTreeMap::new(),
             lacks_memory: false,
             readers: 1,
             fetched_bytes: 0,
@@ -100,6 +105,17 @@ impl Downloads {
 
     pub fn has_wanted(&self) -> bool {
         !self.wanted.is_empty()
+    }
+
+    fn is_retry(&self, id: ObjectId) -> bool {
+        self.failed_at.contains_key(&id)
+    }
+
+    fn note_result(&mut self, id: ObjectId, result: &Result<Response, StoreError>, now: Ticks) {
+        match result {
+            Ok(_) | Err(StoreError::NotFound) => self.failed_at.remove(&id),
+            Err(_) => self.failed_at.insert(id, now),
+        };
     }
 
     /// Returns the bytes that one reader may have loaded or loading.
@@ -128,6 +144,7 @@ impl Tiering {
         let downloads = &mut self.downloads;
         (downloads.requested_at).retain(|_, at| now.since(*at) < WANTED_KEPT);
         (downloads.wanted).retain(|it| downloads.requested_at.contains_key(it));
+        (downloads.failed_at).retain(|_, at| now.since(*at) < WANTED_KEPT);
         downloads.cache.drop_idle(now);
         for stream in std::mem::take(&mut downloads.waiting) {
             self.wake_readers(stream, log);
@@ -180,8 +197,8 @@ impl Tiering {
                 if self.downloads.cache.has_footer(id) {
                     return Progress::Loading;
                 }
-                if is_blocked || !self.store.may_start(Kind::Read, now) {
-                    return Progress::Blocked;
+                if let Some(waiting) = self.wait_for_store(id, is_blocked, now) {
+                    return waiting;
                 }
                 self.read_footer(stream, id, now);
                 return Progress::Loading;
@@ -194,10 +211,10 @@ impl Tiering {
                 block.is_awaited = true;
                 return Progress::Loading;
             }
-            None if is_blocked || !self.store.may_start(Kind::Read, now) => {
-                return Progress::Blocked;
-            }
             None => {}
+        }
+        if let Some(waiting) = self.wait_for_store(place.id, is_blocked, now) {
+            return waiting;
         }
         let window = WINDOW_BYTES_MIN.min(self.downloads.reader_bytes_max() / 2);
         let chunks = self.next_chunks(&place, if need == Need::Block { window } else { 0 });
@@ -207,6 +224,21 @@ impl Tiering {
         self.downloads.lacks_memory = true;
         self.store.wake_by(now + MEMORY_RETRY_WAIT);
         Progress::Blocked
+    }
+
+    /// Returns the state of a wanted offset whose object may not be read now, or else `None`. An
+    /// object that the store has refused blocks no other.
+    fn wait_for_store(&mut self, id: ObjectId, is_blocked: bool, now: Ticks) -> Option<Progress> {
+        let is_retry = self.downloads.is_retry(id);
+        if is_blocked || self.identity.is_absent() {
+            return Some(Progress::Blocked);
+        }
+        let waiting = if is_retry {
+            Progress::Loading
+        } else {
+            Progress::Blocked
+        };
+        (!self.store.may_start(Kind::Read.lane(is_retry), now)).then_some(waiting)
     }
 
     /// Starts to read what follows the chunk at `place`, which a fetch has just reached.
@@ -237,6 +269,7 @@ impl Tiering {
                     let part = (place.id.1, Some(place.index));
                     if ahead + range_of(&place.footer, &chunks).count() > window
                         || self.failure_of(stream, part, now).is_some()
+                        || self.downloads.is_retry(place.id)
                         || !self.read_chunks(stream, &place, chunks.clone(), (false, window), now)
                     {
                         break;
@@ -257,7 +290,8 @@ impl Tiering {
     fn may_read_ahead(&mut self, now: Ticks) -> bool {
         !self.downloads.lacks_memory
             && self.store.in_flight(Kind::Read) < READ_AHEAD_IN_FLIGHT_MAX
-            && self.store.may_start(Kind::Read, now)
+            && !self.identity.is_absent()
+            && self.store.may_start(Kind::Read.lane(false), now)
     }
 
     /// Returns the first chunk after the span of `place`, or else starts to read its footer.
@@ -271,7 +305,7 @@ impl Tiering {
             Located::Chunk(next) => return Some(next),
             Located::NeedsFooter(span) => {
                 let id = (place.id.0, span.object);
-                if !self.downloads.cache.has_footer(id) {
+                if !self.downloads.cache.has_footer(id) && !self.downloads.is_retry(id) {
                     self.read_footer(stream, id, now);
                     self.wake();
                 }
@@ -323,7 +357,8 @@ impl Tiering {
             },
             _ => Err(unexpected_output()),
         };
-        (self.store).start_parsed(Purpose::Footer(read), op, now, parse);
+        let is_retry = self.downloads.is_retry(read.id);
+        (self.store).start_parsed((Purpose::Footer(read), is_retry), op, now, parse);
     }
 
     /// Starts to read `chunks` as a block, unless the memory does not allow that.
@@ -356,9 +391,16 @@ impl Tiering {
             let intact = intact.count();
             Ok(Response::Chunks(bytes, intact))
         };
-        let purpose = Purpose::Chunks(ChunksRead { stream, id, chunks });
+        let footer = place.footer.clone();
+        let read = ChunksRead {
+            stream,
+            id,
+            footer,
+            chunks,
+        };
+        let purpose = (Purpose::Chunks(read), self.downloads.is_retry(id));
         (self.store).start_parsed(purpose, StoreOp::Get { key, range }, now, parse);
-        (self.store).pace(Kind::Read, bytes, self.settings.fetch_rate, now);
+        self.store.pace(Kind::Read, bytes, now);
         true
     }
 
@@ -369,6 +411,7 @@ impl Tiering {
         now: Ticks,
     ) {
         let (stream, id) = (read.stream, read.id);
+        self.downloads.note_result(id, &result, now);
         match result {
             Ok(Response::Footer(Ok(footer))) => {
                 self.note_readable(stream, id, None);
@@ -391,6 +434,7 @@ impl Tiering {
         now: Ticks,
     ) {
         let (stream, id, first) = (read.stream, read.id, read.chunks.start);
+        self.downloads.note_result(id, &result, now);
         let Ok(Response::Chunks(bytes, intact)) = result else {
             if matches!(result, Err(StoreError::NotFound)) {
                 self.note_unreadable(stream, id, None, true, now);
@@ -403,7 +447,7 @@ impl Tiering {
             self.note_readable(stream, id, Some(first..end));
         }
         if end < read.chunks.end {
-            self.note_unreadable(stream, id, Some(end), false, now);
+            self.note_unreadable(stream, id, Some((end, read.footer.chunks[end])), false, now);
         }
     }
 
@@ -412,16 +456,22 @@ impl Tiering {
         &mut self,
         stream: StreamId,
         (number, object): ObjectId,
-        chunk: Option<usize>,
+        chunk: Option<(usize, Chunk)>,
         is_certain: bool,
         failed_at: Ticks,
     ) {
+        if self.identity.is_absent() {
+            return;
+        }
+        let offsets = chunk.map_or(object.first..object.end, |(_, it)| it.first..it.end);
+        let chunk = chunk.map(|(index, _)| index);
         let partition = self.partitions.get_mut(&stream);
         let partition = partition.filter(|it| it.leadership.number == number);
         let loaded = partition.and_then(|it| it.loaded_mut());
-        if let Some(loaded) = loaded.filter(|it| object.end > it.index.start()) {
+        if let Some(loaded) = loaded.filter(|it| offsets.end > it.index.start()) {
             let is_certain = is_certain || loaded.unreadable.contains_key(&(object, chunk));
             let failure = Unreadable {
+                offsets,
                 failed_at,
                 is_certain,
             };

@@ -1,7 +1,10 @@
 //! The identity object, by which a node recognises the cluster's bucket.
 //!
 //! In another bucket every listing is empty and every object is missing, so the node would report
-//! all remote records as deleted. It therefore reads this object before it believes either.
+//! all remote records as missing, and lose what it writes. It therefore reads this object before it
+//! believes a listing, an absence or a write.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -11,7 +14,7 @@ use super::tiering::{Context, Tiering};
 use thalweg_base::{Span, Ticks, is_planted};
 use thalweg_cluster::{Metadata, TierCommand};
 use thalweg_log::TierId;
-use thalweg_runtime::store::{ObjectBody, StoreOp};
+use thalweg_runtime::store::{ObjectBody, StoreError, StoreOp};
 
 /// How often a node reads the object while it needs nothing else, so that its status is known.
 const PROBE_INTERVAL: Span = Span::seconds(30);
@@ -23,12 +26,24 @@ const CONTENT: &str =
 pub(super) struct Identity {
     /// The name in the metadata.
     name: Option<TierId>,
-    /// When the last successful read of that name began.
+    /// When the last read of that name began, unless it found no object.
     read_at: Option<Ticks>,
+    /// When a read has last found no object.
+    pub absent_at: Option<Ticks>,
     /// Whether some work waits for a further read.
     is_awaited: bool,
     /// The name of an object that this shard has stored, until the metadata has one.
     stored: Option<TierId>,
+}
+
+/// The store that the URL has led to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The cluster's bucket.
+    Own,
+    Other,
+    /// The next step reads the identity object.
+    Pending,
 }
 
 impl Identity {
@@ -51,9 +66,28 @@ impl Identity {
         is_verified
     }
 
-    pub fn on_read(&mut self, name: TierId, started: Ticks, exists: bool) {
-        if self.name == Some(name) && exists {
-            self.read_at = Some(started);
+    /// Returns which store has served a request `during` that time.
+    pub fn verdict(&mut self, during: Range<Ticks>) -> Verdict {
+        if self.absent_at >= Some(during.start) && !is_planted("any bucket is the cluster's") {
+            Verdict::Other
+        } else if self.is_verified_since(during.end) {
+            Verdict::Own
+        } else {
+            Verdict::Pending
+        }
+    }
+
+    /// Returns whether the last read has found no object. If so, the next step reads it again.
+    pub fn is_absent(&mut self) -> bool {
+        self.absent_at.is_some_and(|at| !self.is_verified_since(at))
+    }
+
+    pub fn on_read(&mut self, name: TierId, during: Range<Ticks>, error: Option<&StoreError>) {
+        match error {
+            _ if self.name != Some(name) => {}
+            None => self.read_at = Some(during.start),
+            Some(StoreError::NotFound) => (self.read_at, self.absent_at) = (None, Some(during.end)),
+            Some(_) => {}
         }
     }
 
@@ -71,17 +105,17 @@ impl Tiering {
         let Some(name) = identity.name else {
             identity.stored.take_if(|_| !is_used);
             let is_due = is_used && self.settings.maintains_bucket && identity.stored.is_none();
-            if is_due && self.store.may_start(Kind::Identity, now) {
+            if is_due && self.may_write(Kind::Identity.lane(false), now) {
                 self.store_identity(context);
             }
             return;
         };
         let is_recent = (identity.read_at).is_some_and(|at| now.since(at) < PROBE_INTERVAL);
         let is_probe_due = is_used && self.settings.probes_store && !is_recent;
-        if (is_awaited || is_probe_due) && self.store.may_start(Kind::Identity, now) {
+        if (is_awaited || is_probe_due) && self.store.may_start(Kind::Identity.lane(false), now) {
             let (key, range) = (identity_key(name), 0..1);
             (self.store).start(
-                Purpose::ReadIdentity(name),
+                (Purpose::ReadIdentity(name), false),
                 StoreOp::Get { key, range },
                 now,
             );
@@ -96,7 +130,7 @@ impl Tiering {
             key: identity_key(name),
             body: ObjectBody::new(|| vec![Bytes::from_static(CONTENT.as_bytes())]),
         };
-        (self.store).start(Purpose::StoreIdentity(name), op, context.now);
+        (self.store).start((Purpose::StoreIdentity(name), false), op, context.now);
     }
 
     /// Returns whether this shard probes the store, and has not found the identity object in it.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use super::key::{DataObject, Object, StartMarker};
+use super::key::{DataObject, Object, Rank, StartMarker};
 use thalweg_base::is_planted;
 use thalweg_log::Offset;
 
@@ -22,6 +22,8 @@ pub struct Span {
 pub struct RemoteIndex {
     /// The log start offset.
     start: Offset,
+    /// The rank of the marker that decides `start`.
+    start_rank: Rank,
     /// The local start.
     end: Offset,
     /// Sorted and disjoint.
@@ -48,31 +50,35 @@ impl Span {
 impl RemoteIndex {
     /// Resolves a partition's listing. For each offset below `local_start`, the covering object
     /// with the highest rank decides, and at equal rank a marker. The log starts after the highest
-    /// offset that a marker decides.
+    /// offset that a marker decides. The lowest inferred marker decides only below all records.
     pub fn resolve(mut objects: Vec<Object>, local_start: Offset) -> Self {
         let is_marker = |it: &Object| matches!(it, Object::Marker(_));
         objects.sort_unstable_by_key(|it| Reverse((it.rank(), is_marker(it), *it)));
         if is_planted("the lowest rank decides") {
             objects.reverse();
         }
-        let (mut decided, mut spans, mut start) = (BTreeMap::new(), Vec::new(), Offset(0));
-        for object in &objects {
+        let (mut decided, mut spans) = (BTreeMap::new(), Vec::new());
+        let mut start = (Offset(0), Rank::INFERRED);
+        for object in objects.iter().filter(|it| !it.is_inferred()) {
             let end = object.end().min(local_start);
             match *object {
                 Object::Data(object) => {
                     let claimed = claim(&mut decided, object.first..end).into_iter();
                     spans.extend(claimed.map(|it| (it.start, it.end, object)));
                 }
-                Object::Marker(_) => {
+                Object::Marker(marker) => {
                     let last = claim(&mut decided, Offset(0)..end).pop();
-                    start = last.map_or(start, |it| it.end.max(start));
+                    start = last.map_or(start, |it| start.max((it.end, marker.rank)));
                 }
             }
         }
+        let (start, start_rank) =
+            start.max((inferred_start(&objects, local_start), Rank::INFERRED));
         spans.retain(|(first, _, _)| *first >= start);
         spans.sort_unstable();
         let mut index = Self {
             start,
+            start_rank,
             end: local_start,
             unused: objects.into_iter().collect(),
             ..Self::default()
@@ -87,6 +93,32 @@ impl RemoteIndex {
     /// Returns the log start offset.
     pub fn start(&self) -> Offset {
         self.start
+    }
+
+    /// Returns a marker that decides no more than the listed ones do.
+    pub(super) fn start_marker(&self) -> StartMarker {
+        StartMarker {
+            end: self.start,
+            rank: self.start_rank,
+        }
+    }
+
+    pub(super) fn is_start_inferred(&self) -> bool {
+        self.start > Offset(0) && self.start_rank == Rank::INFERRED
+    }
+
+    /// Returns whether the log start may follow from objects that the listing lacks: it is
+    /// inferred, or an object below it outranks its marker.
+    pub(super) fn is_start_in_doubt(&self) -> bool {
+        let outranks = |it: &Object| matches!(it, Object::Data(it) if it.rank > self.start_rank);
+        self.is_start_inferred() || self.passed().any(outranks)
+    }
+
+    /// Returns objects that resolve to the same start and spans.
+    pub(super) fn deciding_objects(&self) -> Vec<Object> {
+        let marker = (self.start > Offset(0)).then_some(Object::Marker(self.start_marker()));
+        let data = self.spans.iter().map(|span| Object::Data(span.object));
+        data.chain(marker).collect()
     }
 
     /// Returns the local start.
@@ -149,7 +181,8 @@ impl RemoteIndex {
     /// Applies a marker of this leader, after the local start has reached its end.
     pub(super) fn add_marker(&mut self, marker: StartMarker) {
         self.unused.insert(Object::Marker(marker));
-        self.start = self.start.max(marker.end);
+        (self.start, self.start_rank) =
+            (self.start, self.start_rank).max((marker.end, marker.rank));
         self.end = self.end.max(marker.end);
         while let Some(mut span) = self.spans.pop_front_if(|it| it.first < marker.end) {
             self.bytes -= span.counted_bytes();
@@ -162,24 +195,55 @@ impl RemoteIndex {
         }
     }
 
-    /// Returns whether a new marker at the log start would allow an object to be deleted.
+    /// Returns the unused objects below the log start.
+    fn passed(&self) -> impl Iterator<Item = &Object> {
+        self.unused.iter().filter(|it| it.end() <= self.start)
+    }
+
+    /// Returns whether a commit of `start_marker` would allow an object to be deleted.
     pub(super) fn has_obsolete(&self) -> bool {
-        let mut passed = self.unused.iter().filter(|it| it.end() <= self.start);
-        matches!(passed.next(), Some(Object::Data(_))) || passed.next().is_some()
+        self.passed().any(|it| is_obsolete(it, self.start_marker()))
     }
 
     /// Removes and returns the objects that may be deleted once `marker` is committed.
     pub(super) fn take_obsolete(&mut self, marker: StartMarker) -> Vec<Object> {
-        let keeps_marker = !is_planted("the last marker is deleted");
-        let is_kept = |it: &Object| keeps_marker && *it == Object::Marker(marker);
-        let is_obsolete = |it: &Object| it.end() <= marker.end && !is_kept(it);
-        self.unused.extract_if(.., is_obsolete).collect()
+        let is_planted = is_planted("the last marker is deleted");
+        // An inferred marker above the log start would hide the loss of an object.
+        let decides = marker == self.start_marker() && marker.rank != Rank::INFERRED;
+        let is_taken = |it: &Object| {
+            is_obsolete(it, marker)
+                || decides && it.is_inferred()
+                || is_planted && *it == Object::Marker(marker)
+        };
+        self.unused.extract_if(.., is_taken).collect()
     }
 
     fn push(&mut self, span: Span) {
         self.bytes += span.counted_bytes();
         self.spans.push_back(span);
     }
+}
+
+/// Returns the log start that the inferred markers give, or 0 without any.
+fn inferred_start(objects: &[Object], local_start: Offset) -> Offset {
+    let markers = objects.iter().filter(|it| it.is_inferred());
+    let Some(inferred) = markers.map(Object::end).min() else {
+        return Offset(0);
+    };
+    let firsts = objects.iter().filter_map(|it| match it {
+        Object::Data(data) => Some(data.first),
+        Object::Marker(_) => None,
+    });
+    firsts.fold(inferred.min(local_start), Offset::min)
+}
+
+/// Returns whether `marker` proves that `object` is no longer needed.
+fn is_obsolete(object: &Object, marker: StartMarker) -> bool {
+    let is_superseded = match object {
+        Object::Data(data) => data.rank <= marker.rank,
+        Object::Marker(other) => *other != marker,
+    };
+    is_superseded && object.end() <= marker.end && marker.rank != Rank::INFERRED
 }
 
 /// Adds `range` to the disjoint ranges in `decided`, which maps their starts to their ends. Returns

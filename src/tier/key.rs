@@ -51,6 +51,14 @@ pub enum Object {
     Marker(StartMarker),
 }
 
+impl Rank {
+    /// The rank of a marker that a leader has inferred from an empty listing. It outranks nothing.
+    pub(super) const INFERRED: Self = Self {
+        generation: 0,
+        epoch: LeaderEpoch(0),
+    };
+}
+
 /// Returns the key of the object by which a cluster recognises its bucket.
 pub fn identity_key(name: TierId) -> String {
     format!("identity/{name}")
@@ -116,6 +124,10 @@ impl Object {
             Self::Data(data) => data.end,
             Self::Marker(marker) => marker.end,
         }
+    }
+
+    pub(super) fn is_inferred(&self) -> bool {
+        matches!(self, Self::Marker(marker) if marker.rank == Rank::INFERRED)
     }
 
     pub fn rank(&self) -> Rank {

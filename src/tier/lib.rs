@@ -9,14 +9,18 @@
 //!
 //! The offsets below a partition's *local start* are in the bucket, and the bucket's listing is
 //! their index. So the journal and replication do not know about tiering, and only leaders use the
-//! store. Five rules keep the records safe:
+//! store. These rules keep the records safe:
 //!
 //! 1. `load`: a new leader lists the partition. The listing counts once the metadata is confirmed
 //!    for a later time, and gives the leader a rank above those of all earlier ones.
 //! 2. `index`: for each offset, the covering object with the highest rank decides.
-//! 3. `moves`: the leader trims, in order, only what it has itself uploaded since its load.
+//! 3. `uploads`: the leader trims, in order, only what it has itself uploaded since its load.
 //! 4. `deletion`: to delete records, it stores a start marker, trims, and waits for the commit.
-//! 5. `deletion`: only after that commit does it delete the objects below the marker.
+//! 5. `deletion`: only after that commit does it delete the objects that the marker outranks.
+//! 6. `load`: absence is no proof. What a listing lacks is listed again, and is never deleted.
+//! 7. `writes`: a PUT counts only once the object has been read from the cluster's bucket.
+//! 8. `conflicts`: a leader outranks no object whose records its log lacks, unless an operator has
+//!    abandoned it. A restored node writes nothing until an operator allows that.
 //!
 //! `Tiering` does no I/O. Start reading at `Tiering::step`, and for readers at `Tiering::fetch`.
 
@@ -26,15 +30,21 @@ mod format;
 mod index;
 mod key;
 
+mod conflicts;
 mod identity;
+mod listing;
 mod load;
+mod loaded;
 mod store;
+mod writes;
 
+mod abandon;
 mod builder;
 mod deletion;
 mod moves;
 mod retention;
 mod tombstones;
+mod uploads;
 
 mod cache;
 mod downloads;

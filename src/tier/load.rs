@@ -3,74 +3,73 @@
 //! The listing counts only once the metadata is confirmed for a later time. This node then was
 //! still the leader when the listing ended, so every later leader lists all that it has listed, and
 //! gets a higher rank.
+//!
+//! Rule 6: a listing proves only what it shows. One that leaves a doubt is repeated until none is
+//! left, and each adds to the objects that the leader knows.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::format::Footer;
-use super::index::RemoteIndex;
+use super::identity::Verdict;
 use super::key::{Object, Rank, StartMarker, partition_prefix};
-use super::locate::{Part, Unreadable};
+use super::listing::{Listing, Resolver};
+use super::loaded::{Loaded, put_marker};
 use super::store::{Kind, Purpose, Response, unexpected_output};
 use super::tiering::{Context, Tiering, state_of};
+use super::writes::Write;
 use thalweg_base::{Ticks, is_planted};
 use thalweg_cluster::Metadata;
 use thalweg_journal::StreamId;
-use thalweg_log::{Leadership, Offset, Partitions};
-use thalweg_runtime::store::{ObjectBody, StoreError, StoreOp, StoreOutput};
+use thalweg_log::{Leadership, Offset, Partitions, TierId};
+use thalweg_runtime::store::{StoreError, StoreOp, StoreOutput};
 
 /// The most objects of one partition: 16 TiB. Listing them takes about 200 MiB for a moment.
 const LISTED_MAX: usize = 1 << 20;
 
-/// The progress of a partition's load.
+/// The progress of a partition's listing. Nothing changes its index meanwhile.
 #[derive(Debug)]
 pub(super) enum Load {
-    /// The local start is 0, and nothing has been due yet.
-    NotNeeded,
+    Idle,
     /// The partition waits for its listing. It is listed earlier if a client waits for it.
     Queued {
         is_awaited: bool,
     },
-    Listing,
-    /// The listing waits for its confirmation, and then for `first_marker` if there is one.
-    Listed {
-        loaded: Box<Loaded>,
-        first_marker: Option<StartMarker>,
-    },
-    Done(Box<Loaded>),
+    /// The listing is in flight, or the marker that follows an empty one.
+    InFlight,
+    /// The listing, which began at that time, waits for its confirmation.
+    Listed(Box<Listing>, Ticks),
 }
 
-/// What a leader knows about its partition's objects.
-#[derive(Debug)]
-pub(super) struct Loaded {
-    pub topic: Arc<str>,
-    pub partition: u32,
-    pub prefix: String,
-    /// The rank of the objects that this leader writes.
-    pub rank: Rank,
-    pub index: RemoteIndex,
-    /// The number of ranges that no object covers.
-    pub uncovered: usize,
-    /// The end of the objects that are built or uploaded, and not yet in `index`.
-    pub built_end: Offset,
-    /// The first offset that the journal could not read, and how many moves have found that.
-    pub damage: Option<(Offset, u32)>,
-    /// The marker that is being stored or committed.
-    pub deletion: Option<StartMarker>,
-    /// When retention has last deleted records.
-    pub expired_at: Option<Ticks>,
-    pub unreadable: BTreeMap<Part, Unreadable>,
-    /// The missing range that was logged last, by its end, and when.
-    pub logged_missing: Option<(Offset, Ticks)>,
+/// What the first load of a leadership has tried so far.
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    /// The objects of a listing that was repeated at once, because it left offsets uncovered.
+    earlier: Option<Vec<Object>>,
+    /// Whether a marker was stored, so that an empty listing is a wrong one.
+    has_marker: bool,
 }
 
 /// The partitions that wait for a step of their load, each with the time since which it does.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
-    /// Those that a client waits for are in both queues.
-    awaited: VecDeque<(Leadership, Ticks)>,
-    queued: VecDeque<(Leadership, Ticks)>,
-    listed: VecDeque<(Leadership, Ticks)>,
+    /// Those that a client waits for are in `queued` too.
+    awaited: Queue,
+    queued: Queue,
+    /// Those whose last attempt has failed.
+    retried: Queue,
+    listed: Queue,
+}
+
+type Queue = VecDeque<(Leadership, Ticks)>;
+
+/// A tiered partition in the metadata.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub topic: Arc<str>,
+    pub partition: u32,
+    /// Whether the topic was created with this tier id, so that no record was deleted without a
+    /// marker.
+    pub was_always_tiered: bool,
 }
 
 impl Loads {
@@ -79,69 +78,20 @@ impl Loads {
     }
 }
 
-impl Loaded {
-    /// Returns the request that stores a start marker.
-    pub fn put_marker(&self, marker: StartMarker) -> StoreOp {
-        let key = Object::Marker(marker).key(&self.prefix);
-        let footer = Footer {
-            topic: self.topic.to_string(),
-            key: key.clone(),
-            ..Footer::default()
-        };
-        let body = ObjectBody::new(move || vec![footer.encode()]);
-        StoreOp::Put { key, body }
-    }
-
-    /// Applies a start marker of this leader, after the local start has reached its end.
-    pub fn add_marker(&mut self, marker: StartMarker) {
-        self.index.add_marker(marker);
-        self.unreadable.retain(|part, _| part.0.end > marker.end);
-        if self.uncovered > 0 {
-            self.uncovered = self.index.uncovered().count();
+impl Tiering {
+    /// Queues the first load of a validated partition, unless that has begun.
+    pub(super) fn request_load(&mut self, stream: StreamId, is_awaited: bool, now: Ticks) {
+        if self.partitions[&stream].loaded.is_none() {
+            self.request_listing(stream, is_awaited, now);
         }
     }
 
-    /// Resolves a listing. Returns also whether it had no object.
-    fn resolve(
-        (topic, partition): (Arc<str>, u32),
-        leadership: Leadership,
-        local_start: Offset,
-        listing: &[(String, u64)],
-    ) -> (Box<Self>, bool) {
-        let parsed = listing.iter().filter_map(|it| Object::parse(&it.0, it.1));
-        let matching = parsed.filter(|it| (it.0, it.1) == (leadership.id, partition));
-        let objects = Vec::from_iter(matching.map(|it| it.2));
-        let listed = objects.iter().map(|it| it.rank().generation).max();
-        let highest = listed.filter(|_| !is_planted("a new leader has the first generation"));
-        let index = RemoteIndex::resolve(objects, local_start);
-        let loaded = Self {
-            topic,
-            partition,
-            prefix: partition_prefix(leadership.id, partition),
-            rank: Rank {
-                generation: highest.unwrap_or(0).saturating_add(1),
-                epoch: leadership.epoch,
-            },
-            uncovered: index.uncovered().count(),
-            index,
-            built_end: local_start,
-            damage: None,
-            deletion: None,
-            expired_at: None,
-            unreadable: BTreeMap::new(),
-            logged_missing: None,
-        };
-        (Box::new(loaded), listed.is_none())
-    }
-}
-
-impl Tiering {
-    /// Queues the load of a validated partition, unless that has begun.
-    pub(super) fn request_load(&mut self, stream: StreamId, is_awaited: bool, now: Ticks) {
+    /// Queues a listing of a validated partition, unless one has begun.
+    pub(super) fn request_listing(&mut self, stream: StreamId, is_awaited: bool, now: Ticks) {
         let partition = state_of(&mut self.partitions, stream);
         let entry = (partition.leadership, now);
         match partition.load {
-            Load::NotNeeded => self.loads.queued.push_back(entry),
+            Load::Idle => self.loads.queued.push_back(entry),
             Load::Queued { is_awaited: false } if is_awaited => {}
             _ => return,
         }
@@ -151,29 +101,14 @@ impl Tiering {
     }
 
     pub(super) fn advance_loads(&mut self, context: &mut Context<'_>) {
-        while let Some(&(leadership, since)) =
-            (self.loads.awaited.front()).or(self.loads.queued.front())
-        {
-            let is_queued = self.is_current(leadership, context.log)
-                && matches!(
-                    self.partitions[&leadership.stream].load,
-                    Load::Queued { .. }
-                );
-            if is_queued {
-                if !self.identity.is_verified_since(since)
-                    || !self.store.may_start(Kind::List, context.now)
-                {
-                    break;
-                }
-                self.list(leadership, context);
-            }
-            (self.loads.awaited.pop_front()).or_else(|| self.loads.queued.pop_front());
-        }
+        self.list_queued(|it| &mut it.awaited, false, context);
+        self.list_queued(|it| &mut it.queued, false, context);
+        self.list_queued(|it| &mut it.retried, true, context);
         while let Some(&(leadership, listed_at)) = self.loads.listed.front() {
             let is_confirmed =
                 listed_at < self.confirmed_at || is_planted("a listing counts unconfirmed");
             if self.is_current(leadership, context.log)
-                && !(is_confirmed && self.accept_listing(leadership, context))
+                && !self.continue_listed(leadership, (listed_at, is_confirmed), context)
             {
                 break;
             }
@@ -181,38 +116,76 @@ impl Tiering {
         }
     }
 
-    fn list(&mut self, leadership: Leadership, context: &Context<'_>) {
+    fn list_queued(
+        &mut self,
+        queue: fn(&mut Loads) -> &mut Queue,
+        is_retry: bool,
+        context: &mut Context<'_>,
+    ) {
+        while let Some(&(leadership, since)) = queue(&mut self.loads).front() {
+            let is_queued = self.is_current(leadership, context.log)
+                && matches!(
+                    self.partitions[&leadership.stream].load,
+                    Load::Queued { .. }
+                );
+            if is_queued {
+                if !self.identity.is_verified_since(since)
+                    || !self.store.may_start(Kind::List.lane(is_retry), context.now)
+                {
+                    break;
+                }
+                self.list(leadership, is_retry, context);
+            }
+            queue(&mut self.loads).pop_front();
+        }
+    }
+
+    fn list(&mut self, leadership: Leadership, is_retry: bool, context: &Context<'_>) {
         let partition = state_of(&mut self.partitions, leadership.stream);
-        // The partitions of a topic change before the metadata does. The next reader or tick
-        // requests the load again.
-        let Some(place) = find_partition(context.metadata, leadership) else {
-            partition.load = Load::NotNeeded;
-            return;
+        let loaded = partition.loaded.as_deref();
+        // The partitions of a topic change before the metadata does, and a deletion will change the
+        // index. The next reader or tick requests the listing again.
+        let place = find_partition(context.metadata, leadership);
+        let Some(place) = place.filter(|_| loaded.is_none_or(|it| it.deletion.is_none())) else {
+            return self.end_load(leadership.stream);
         };
-        partition.load = Load::Listing;
-        let local_start = partition.local_start;
+        let earlier = || partition.attempts.earlier.clone().unwrap_or_default();
+        let resolver = Resolver {
+            leadership,
+            local_start: partition.local_start,
+            known: loaded.map_or_else(earlier, |it| it.index.deciding_objects()),
+            rank: loaded.map(|it| it.rank),
+            place,
+        };
+        partition.load = Load::InFlight;
         let op = StoreOp::List {
-            prefix: partition_prefix(leadership.id, place.1),
+            prefix: partition_prefix(leadership.id, resolver.place.partition),
             count_max: LISTED_MAX + 1,
         };
-        let parse = move |output| match output {
-            StoreOutput::Listing(listing) if listing.len() <= LISTED_MAX => {
-                let (loaded, is_empty) = Loaded::resolve(place, leadership, local_start, &listing);
-                Ok(Response::Partition(loaded, is_empty))
+        let has_marker = partition.attempts.has_marker;
+        let parse = move |output| {
+            let StoreOutput::Listing(keys) = output else {
+                return Err(unexpected_output());
+            };
+            if keys.len() > LISTED_MAX {
+                let message = format!("there are more than {LISTED_MAX} objects");
+                return Err(StoreError::Failed(message));
             }
-            StoreOutput::Listing(_) => Err(StoreError::Failed(format!(
-                "{}-{} has more than {LISTED_MAX} objects",
-                place.0, place.1
-            ))),
-            _ => Err(unexpected_output()),
+            let listing = resolver.resolve(&keys);
+            if has_marker && listing.is_empty {
+                let message = "the listing lacks an object that was just stored";
+                return Err(StoreError::Failed(message.to_owned()));
+            }
+            Ok(Response::Partition(Box::new(listing)))
         };
-        (self.store).start_parsed(Purpose::List(leadership), op, context.now, parse);
+        let purpose = (Purpose::List(leadership), is_retry);
+        self.store.start_parsed(purpose, op, context.now, parse);
     }
 
     pub(super) fn on_listed(
         &mut self,
         leadership: Leadership,
-        response: Option<Response>,
+        response: Option<(Response, Ticks)>,
         log: &mut Partitions,
         now: Ticks,
     ) {
@@ -220,56 +193,103 @@ impl Tiering {
             return;
         }
         let partition = state_of(&mut self.partitions, leadership.stream);
-        let Some(Response::Partition(loaded, is_empty)) = response else {
-            return self.load_again(leadership, now);
+        let Some((Response::Partition(listing), started)) = response else {
+            return self.retry_load(leadership, now);
         };
-        // Without a marker, the records that were deleted before the topic was tiered would count
-        // as missing.
-        let (end, rank) = (partition.local_start, loaded.rank);
-        let needs_marker = is_empty && end > Offset(0) && !is_planted("no first marker");
-        partition.load = Load::Listed {
-            loaded,
-            first_marker: needs_marker.then_some(StartMarker { end, rank }),
-        };
+        // One wrong listing should not cost the consumers an error.
+        let is_first = partition.loaded.is_none() && partition.attempts.earlier.is_none();
+        if is_first && listing.uncovered > 0 {
+            partition.attempts.earlier = Some(listing.index.deciding_objects());
+            return self.list_again(leadership.stream, now);
+        }
+        partition.load = Load::Listed(listing, started);
         self.loads.listed.push_back((leadership, now));
     }
 
-    fn load_again(&mut self, leadership: Leadership, now: Ticks) {
-        state_of(&mut self.partitions, leadership.stream).load = Load::NotNeeded;
-        self.request_load(leadership.stream, false, now);
+    fn list_again(&mut self, stream: StreamId, now: Ticks) {
+        state_of(&mut self.partitions, stream).load = Load::Idle;
+        self.request_listing(stream, true, now);
     }
 
-    /// Continues a load whose listing is confirmed. Returns false if it must wait for the store.
-    fn accept_listing(&mut self, leadership: Leadership, context: &mut Context<'_>) -> bool {
+    /// Repeats a first load that has failed. A loaded partition works on, and a tick lists it again.
+    fn retry_load(&mut self, leadership: Leadership, now: Ticks) {
         let partition = state_of(&mut self.partitions, leadership.stream);
-        match std::mem::replace(&mut partition.load, Load::Listing) {
-            Load::Listed {
-                loaded,
-                first_marker: None,
-            } => {
-                let start = loaded.index.start();
-                partition.load = Load::Done(loaded);
-                (context.log).set_log_start(context.journal, &leadership, start);
-                self.wake_readers(leadership.stream, context.log);
-                self.queue_move(leadership.stream);
-                self.deletions.queue(leadership.stream);
-                true
-            }
-            load => {
-                let may_start = self.store.may_start(Kind::Marker, context.now);
-                if let Load::Listed {
-                    loaded,
-                    first_marker: Some(marker),
-                } = &load
-                    && may_start
-                {
-                    let op = loaded.put_marker(*marker);
-                    (self.store).start(Purpose::FirstMarker(leadership), op, context.now);
-                }
-                partition.load = load;
-                may_start
+        if partition.loaded.is_some() {
+            return self.end_load(leadership.stream);
+        }
+        partition.load = Load::Queued { is_awaited: true };
+        self.loads.retried.push_back((leadership, now));
+    }
+
+    /// Resumes the work that has waited for the partition's listing.
+    fn end_load(&mut self, stream: StreamId) {
+        let partition = state_of(&mut self.partitions, stream);
+        partition.load = Load::Idle;
+        if partition.loaded.is_some() {
+            self.resume_writes(stream);
+        }
+    }
+
+    /// Continues a load whose listing has ended at `listed_at`. Returns false if it must wait.
+    fn continue_listed(
+        &mut self,
+        leadership: Leadership,
+        (listed_at, is_confirmed): (Ticks, bool),
+        context: &mut Context<'_>,
+    ) -> bool {
+        let (stream, now) = (leadership.stream, context.now);
+        let Load::Listed(listing, started) = &self.partitions[&stream].load else {
+            unreachable!("{leadership:?} is queued without a listing");
+        };
+        match self.identity.verdict(*started..listed_at) {
+            Verdict::Own if is_confirmed => {}
+            Verdict::Own | Verdict::Pending => return false,
+            Verdict::Other => {
+                self.retry_load(leadership, now);
+                return true;
             }
         }
+        // Without a marker, the records that were deleted before the topic was tiered would count
+        // as missing.
+        let place = &listing.place;
+        let may_infer = !place.was_always_tiered || is_planted("every empty listing is believed");
+        let is_new = listing.is_empty && self.partitions[&stream].loaded.is_none();
+        if is_new && may_infer && !self.settings.is_read_only && !is_planted("no first marker") {
+            let marker = StartMarker {
+                end: listing.index.end(),
+                rank: Rank::INFERRED,
+            };
+            let prefix = partition_prefix(leadership.id, place.partition);
+            let op = put_marker(&place.topic, &prefix, marker);
+            let is_retry = self.partitions[&stream].has_failed_marker;
+            if !self.may_write(Kind::Marker.lane(is_retry), now) {
+                return false;
+            }
+            let purpose = Purpose::Put(Write::FirstMarker(leadership));
+            self.store.start((purpose, is_retry), op, now);
+            state_of(&mut self.partitions, stream).load = Load::InFlight;
+        } else {
+            self.accept_listing(leadership, context);
+        }
+        true
+    }
+
+    fn accept_listing(&mut self, leadership: Leadership, context: &mut Context<'_>) {
+        let (stream, now) = (leadership.stream, context.now);
+        let partition = state_of(&mut self.partitions, stream);
+        let Load::Listed(listing, _) = std::mem::replace(&mut partition.load, Load::Idle) else {
+            unreachable!("{leadership:?} has no listing");
+        };
+        partition.attempts = Attempts::default();
+        let new = || Box::new(Loaded::new(leadership, &listing.place, now));
+        let loaded = partition.loaded.get_or_insert_with(new);
+        let facts = context.log.facts(context.journal, stream);
+        loaded.apply(*listing, facts.map_or(Offset(0), |it| it.end), now);
+        let start = loaded.index.start();
+        (context.log).set_log_start(context.journal, &leadership, start);
+        self.wake_readers(stream, context.log);
+        self.queue_comparison(leadership);
+        self.resume_writes(stream);
     }
 
     pub(super) fn on_first_marker_stored(
@@ -282,30 +302,32 @@ impl Tiering {
         if !self.is_current(leadership, log) {
             return;
         }
-        match &mut state_of(&mut self.partitions, leadership.stream).load {
-            Load::Listed {
-                loaded,
-                first_marker,
-            } if is_stored => {
-                loaded.add_marker(first_marker.take().expect("it was being stored"));
-                // The listing is confirmed already.
-                self.loads.listed.push_front((leadership, Ticks(0)));
-            }
-            _ => self.load_again(leadership, now),
+        let partition = state_of(&mut self.partitions, leadership.stream);
+        partition.has_failed_marker = !is_stored;
+        partition.attempts.has_marker = is_stored;
+        match is_stored {
+            true => self.list_again(leadership.stream, now),
+            false => self.retry_load(leadership, now),
         }
     }
 }
 
-/// Returns the topic and the index of a tiered partition.
-fn find_partition(metadata: &Metadata, leadership: Leadership) -> Option<(Arc<str>, u32)> {
+/// Returns whether the topic was created with the tier id `id`, which then is its topic id.
+pub(super) fn was_always_tiered(metadata: &Metadata, id: TierId) -> bool {
+    let topic = metadata.tiered_topic(id);
+    topic.is_some_and(|it| TierId::from_bytes(it.id.into_bytes()) == id)
+}
+
+fn find_partition(metadata: &Metadata, leadership: Leadership) -> Option<Place> {
     let (topic, stream) = (metadata.tiered_topic(leadership.id)?, leadership.stream);
     let mut first = 0;
     for streams in topic.stream_ranges() {
         if streams.contains(&stream) {
-            return Some((
-                topic.name.clone(),
-                first + (stream.0 - streams.start.0) as u32,
-            ));
+            return Some(Place {
+                topic: topic.name.clone(),
+                partition: first + (stream.0 - streams.start.0) as u32,
+                was_always_tiered: was_always_tiered(metadata, leadership.id),
+            });
         }
         first += (streams.end.0 - streams.start.0) as u32;
     }

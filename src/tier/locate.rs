@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::cache::ObjectId;
+use super::downloads::Need;
 use super::format::{Chunk, Footer};
 use super::index::Span;
 use super::key::{DataObject, Object};
@@ -18,7 +19,9 @@ use thalweg_journal::StreamId;
 use thalweg_log::{LogError, Offset};
 
 /// The time after which a missing object is read again, since an operator may have restored it.
-const MISSING_RETRY_WAIT: thalweg_base::Span = thalweg_base::Span::seconds(30);
+pub(super) const MISSING_RETRY_WAIT: thalweg_base::Span = thalweg_base::Span::seconds(30);
+/// The unreadable parts of a partition that one tick reads again.
+const RETRIED_PARTS_MAX: usize = 16;
 /// The time between two log lines about the same missing range.
 const MISSING_LOG_INTERVAL: thalweg_base::Span = thalweg_base::Span::seconds(300);
 
@@ -26,8 +29,9 @@ const MISSING_LOG_INTERVAL: thalweg_base::Span = thalweg_base::Span::seconds(300
 pub(super) type Part = (DataObject, Option<usize>);
 
 /// A part that could not be read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Unreadable {
+    pub offsets: Range<Offset>,
     pub failed_at: Ticks,
     /// False after the first wrong checksum, which may have come from the network.
     pub is_certain: bool,
@@ -136,7 +140,23 @@ impl Tiering {
     pub(super) fn failure_of(&self, stream: StreamId, part: Part, now: Ticks) -> Option<Ticks> {
         let unreadable = self.partitions[&stream].loaded()?.unreadable.get(&part)?;
         let is_recent = now.since(unreadable.failed_at) < MISSING_RETRY_WAIT;
-        (unreadable.is_certain && is_recent).then_some(unreadable.failed_at)
+        let is_of_own_store = self.identity.absent_at < Some(unreadable.failed_at);
+        (unreadable.is_certain && is_recent && is_of_own_store).then_some(unreadable.failed_at)
+    }
+
+    /// Reads an unreadable part of a loaded partition again if that is due, since it counts as
+    /// missing also while no client asks for it.
+    pub(super) fn retry_unreadable(&mut self, stream: StreamId, now: Ticks) {
+        let parts = self.partitions[&stream]
+            .loaded()
+            .into_iter()
+            .flat_map(|it| &it.unreadable);
+        let due =
+            parts.filter(|it| it.1.is_certain && self.failure_of(stream, *it.0, now).is_none());
+        let offsets = Vec::from_iter(due.map(|it| it.1.offsets.start).take(RETRIED_PARTS_MAX));
+        for offset in offsets {
+            self.want(stream, offset, Need::Chunk, now);
+        }
     }
 
     fn verify(&mut self, failed_at: Ticks, offsets: Range<Offset>) -> Located {
@@ -163,6 +183,7 @@ impl Tiering {
             thalweg_base::error!(
                 topic = &*loaded.topic,
                 partition = loaded.partition,
+                prefix = &*loaded.prefix,
                 object = object.map(|it| Object::Data(it).key(&loaded.prefix)),
                 "the offsets {} to {} are missing or damaged in the object store, and consumers \
                  get CORRUPT_MESSAGE there: restore the object, or let them seek to offset {}",

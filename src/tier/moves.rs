@@ -1,25 +1,17 @@
-//! Rule 3: the leader uploads consecutive ranges of its partition, and trims them in order.
-//!
-//! It trims only what it has itself uploaded since its load. A listed object proves nothing, since
-//! it may hold other records than this log, or be superseded by a marker.
-//!
-//! A shard builds one object at a time, for its due partitions in turn.
+//! Builds objects of consecutive ranges: one at a time, for the shard's due partitions in turn.
+//! `uploads` stores and trims them.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use super::builder::{ObjectBuilder, ObjectContent};
-use super::key::DataObject;
+use super::builder::ObjectBuilder;
 use super::retention::local_bytes_in;
-use super::store::{Kind, Purpose};
 use super::tiering::{Context, RemotePartition, Tiering, state_of};
+use super::uploads::Uploads;
 use thalweg_base::{ByteCount, Span, is_planted};
 use thalweg_journal::{Journal, JournalError, ReadDone, ReadRequest, Slice, StreamId, TIER_READ};
 use thalweg_log::{Leadership, LogError, Offset, TopicConfig};
 
 const OBJECT_BYTES_MAX: usize = 16 << 20;
-/// The objects of a shard that are complete and not yet trimmed.
-const UPLOADS_MAX: usize = 4;
 /// The limits of one journal read. Its batches are copied in one turn.
 const READ_BYTES_MAX: usize = 512 << 10;
 const READ_ENTRIES_MAX: usize = 2_048;
@@ -34,9 +26,7 @@ pub(super) struct Moves {
     /// The partitions that may have an object to build.
     queue: VecDeque<Leadership>,
     reading: Option<Reading>,
-    /// In the order of their offsets, for each partition.
-    uploads: VecDeque<Upload>,
-    pub uploaded_bytes: u64,
+    pub uploads: Uploads,
 }
 
 /// The object that is being built.
@@ -51,15 +41,6 @@ struct Reading {
     result: Option<Result<Vec<Slice>, JournalError>>,
 }
 
-#[derive(Debug)]
-struct Upload {
-    leadership: Leadership,
-    object: DataObject,
-    /// `None` once the store has confirmed the upload.
-    content: Option<Arc<ObjectContent>>,
-    is_in_flight: bool,
-}
-
 /// What follows a journal read.
 enum Next {
     Read,
@@ -70,20 +51,16 @@ enum Next {
 
 impl Moves {
     pub fn memory_bytes(&self) -> usize {
-        let unstored = self.uploads.iter().filter(|it| it.content.is_some());
-        let building = self.reading.as_ref().map_or(0, |it| it.builder.bytes());
-        building + unstored.map(|it| it.object.bytes as usize).sum::<usize>()
+        self.reading.as_ref().map_or(0, |it| it.builder.bytes()) + self.uploads.memory_bytes()
     }
 
-    pub fn on_uploaded(&mut self, leadership: Leadership, first: Offset, is_stored: bool) {
-        let is_meant = |it: &&mut Upload| it.leadership == leadership && it.object.first == first;
-        if let Some(upload) = self.uploads.iter_mut().find(is_meant) {
-            upload.is_in_flight = false;
-            if is_stored || is_planted("a failed upload is trimmed") {
-                upload.content = None;
-                self.uploaded_bytes += u64::from(upload.object.bytes);
-            }
-        }
+    pub fn is_reading_journal(&self) -> bool {
+        self.reading.as_ref().is_some_and(|it| it.is_in_flight)
+    }
+
+    pub fn on_journal_read(&mut self, done: ReadDone) {
+        let reading = self.reading.as_mut().expect("it awaits the read");
+        (reading.is_in_flight, reading.result) = (false, Some(done.result));
     }
 }
 
@@ -98,13 +75,6 @@ impl RemotePartition {
 }
 
 impl Tiering {
-    /// Handles the result of a journal read with the token `TIER_READ`.
-    pub fn on_journal_read(&mut self, done: ReadDone) {
-        let reading = self.moves.reading.as_mut().expect("it awaits the read");
-        (reading.is_in_flight, reading.result) = (false, Some(done.result));
-        self.wake();
-    }
-
     /// Returns the size of a full object. The memory suffices to build one while another uploads.
     pub(super) fn object_bytes(&self, config: &TopicConfig) -> usize {
         let configured = config.segment_bytes.min(OBJECT_BYTES_MAX as u64) as usize;
@@ -127,50 +97,12 @@ impl Tiering {
             self.begin_object(context);
         }
         self.read_journal(context.journal);
-        for upload in &mut self.moves.uploads {
-            if let Some(content) = upload.content.as_ref().filter(|_| !upload.is_in_flight)
-                && self.store.may_start(Kind::Upload, context.now)
-            {
-                upload.is_in_flight = true;
-                let purpose = Purpose::Upload(upload.leadership, upload.object.first);
-                self.store.start(purpose, content.put(), context.now);
-                let (bytes, rate) = (upload.object.bytes.into(), self.settings.copy_rate);
-                self.store.pace(Kind::Upload, bytes, rate, context.now);
-            }
-        }
-    }
-
-    /// Trims the confirmed uploads that no unconfirmed one of their partition precedes, and drops
-    /// those of leaderships that have ended.
-    fn trim_uploaded(&mut self, context: &mut Context<'_>) {
-        for upload in std::mem::take(&mut self.moves.uploads) {
-            let (leadership, object) = (upload.leadership, upload.object);
-            if !self.is_current(leadership, context.log) {
-                // The memory of an upload in flight is still in use.
-                (self.moves.uploads).extend(upload.is_in_flight.then_some(upload));
-                continue;
-            }
-            let is_next = (self.moves.uploads.iter()).all(|it| it.leadership != leadership);
-            if upload.content.is_some() || !is_next {
-                self.moves.uploads.push_back(upload);
-                continue;
-            }
-            let trimmed = (context.log).trim_uploaded(context.journal, &leadership, object.end);
-            let partition = state_of(&mut self.partitions, leadership.stream);
-            if let (Ok(()), Some(loaded)) = (trimmed, partition.loaded_mut()) {
-                loaded.index.add_uploaded(object);
-                partition.local_start = loaded.index.end();
-                context.journal.note_change(leadership.stream);
-            } else {
-                self.store.wake_by(context.now + JOURNAL_RETRY_WAIT);
-                self.moves.uploads.push_back(upload);
-            }
-        }
+        self.start_uploads(context.now);
     }
 
     /// Begins an object for the next partition that has one due, if the memory allows.
     fn begin_object(&mut self, context: &mut Context<'_>) {
-        if self.moves.uploads.len() >= UPLOADS_MAX || self.survey.index_bytes() > self.share {
+        if self.settings.is_read_only || self.survey.index_bytes() > self.share {
             return;
         }
         while let Some(leadership) = self.moves.queue.pop_front() {
@@ -178,10 +110,7 @@ impl Tiering {
             let Some(config) = config.filter(|_| self.is_current(leadership, context.log)) else {
                 continue;
             };
-            let (object_bytes, used) = (self.object_bytes(&config), self.moves.memory_bytes());
-            if used > 0 && used + object_bytes > self.share {
-                return self.moves.queue.push_front(leadership);
-            }
+            let object_bytes = self.object_bytes(&config);
             let partition = state_of(&mut self.partitions, leadership.stream);
             partition.is_queued = false;
             let built_end = partition.loaded().map_or(Offset(0), |it| it.built_end);
@@ -191,9 +120,18 @@ impl Tiering {
             else {
                 continue;
             };
-            if partition.loaded().is_none() {
+            if !partition.may_write() || self.moves.uploads.has_failed(leadership) {
                 self.request_load(leadership.stream, false, context.now);
                 continue;
+            }
+            let failures = partition.failed_uploads;
+            if !self.has_capacity(object_bytes, failures, context.now) {
+                // The next tick queues it again. Here it would keep others from displacing uploads.
+                if failures > 0 {
+                    continue;
+                }
+                state_of(&mut self.partitions, leadership.stream).is_queued = true;
+                return self.moves.queue.push_front(leadership);
             }
             self.moves.reading = Some(Reading {
                 leadership,
@@ -207,7 +145,9 @@ impl Tiering {
     }
 
     fn read_journal(&mut self, journal: &mut Journal) {
-        let Some(reading) = self.moves.reading.as_mut().filter(|it| !it.is_in_flight) else {
+        let is_free = !self.comparisons.is_reading_journal();
+        let reading = self.moves.reading.as_mut();
+        let Some(reading) = reading.filter(|it| is_free && !it.is_in_flight) else {
             return;
         };
         reading.is_in_flight = true;
@@ -265,12 +205,7 @@ impl Tiering {
             let aborted = aborted.filter(|_| !is_planted("objects lack aborted transactions"));
             let (object, content) = reading.builder.finish(loaded, aborted.collect());
             loaded.built_end = object.end;
-            self.moves.uploads.push_back(Upload {
-                leadership,
-                object,
-                content: Some(Arc::new(content)),
-                is_in_flight: false,
-            });
+            (self.moves.uploads).push(leadership, (object, content), partition.failed_uploads);
         }
         self.queue_move(stream);
     }

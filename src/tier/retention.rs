@@ -59,7 +59,14 @@ impl Tiering {
         let retention_ms = check.config.retention_ms.map_or(0, i64::unsigned_abs);
         let interval = Span(retention_ms.saturating_mul(Span::millis(1).0 / LOCAL_EXPIRIES_MAX));
         let is_too_soon = expired_at.is_some_and(|at| context.now.since(at) < interval);
-        let end = expired_end(check, index, context.journal, !is_too_soon);
+        // The timestamps of missing records are unknown, but they were stored before the load.
+        let missing = partition.loaded().filter(|it| {
+            let waited_ms = context.now.since(it.loaded_at).0 / Span::millis(1).0;
+            it.uncovered > 0 && waited_ms <= retention_ms
+        });
+        let missing = missing.and_then(|it| it.index.uncovered().next());
+        let old_end_max = missing.map_or(check.settled, |it| it.start.min(check.settled));
+        let end = expired_end(check, index, context.journal, (old_end_max, !is_too_soon));
         // An earlier leader may have stopped between its marker and the deletion of the objects.
         if end > index.start() || index.has_obsolete() {
             self.expire(check, end, context.now);
@@ -93,12 +100,13 @@ impl Tiering {
 }
 
 /// Returns the end of the expired records, or else the log start. A missing range expires with the
-/// records after it. Local records expire by time only if `expires_local`.
+/// records after it. Records expire by time only below `old_end_max`, and local ones only if
+/// `expires_local`.
 fn expired_end(
     check: &RetentionCheck,
     index: &RemoteIndex,
     journal: &mut Journal,
-    expires_local: bool,
+    (old_end_max, expires_local): (Offset, bool),
 ) -> Offset {
     let (config, stream, mut end) = (&check.config, check.stream, index.start());
     if !config.cleanup.delete {
@@ -123,7 +131,7 @@ fn expired_end(
         })
     };
     let mut remaining = index.bytes() + local().map(|unit| unit.bytes).sum::<u64>();
-    let may_be_old = |end: Offset| end <= check.settled && (expires_local || end <= index.end());
+    let may_be_old = |end: Offset| end <= old_end_max && (expires_local || end <= index.end());
     for unit in remote.chain(local()) {
         remaining -= unit.bytes;
         let is_old = |ms| may_be_old(unit.end) && check.now.0.saturating_sub(unit.time_max) > ms;
@@ -141,11 +149,7 @@ fn expired_end(
     let has_remote = index.spans_from(end).next().is_some();
     let retention_ms = config.retention_ms.filter(|_| expires_local && !has_remote);
     let old = retention_ms.and_then(|ms| journal.old_until(stream, check.now.0.saturating_sub(ms)));
-    let old = old.map(|it| {
-        Offset::from(it)
-            .min(check.high_watermark)
-            .min(check.settled)
-    });
+    let old = old.map(|it| Offset::from(it).min(check.high_watermark).min(old_end_max));
     old.filter(|old| *old > index.end())
         .map_or(end, |old| old.max(end))
 }

@@ -1,8 +1,10 @@
 //! The periodic pass over a shard's tiered partitions: it loads those that have remote records,
 //! drops those that are no longer led here, and adds up the metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
+use super::load::was_always_tiered;
+use super::loaded::Loaded;
 use super::tiering::{Context, Tiering};
 use thalweg_base::{Span, Ticks};
 use thalweg_journal::StreamId;
@@ -20,8 +22,16 @@ const HELD_REPORTED_AFTER: Span = Span::seconds(900);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Hold {
-    /// The store is slow, down, or not the cluster's.
+    /// The store is slow, down, or not the cluster's, or refuses to read or write an object.
     Store,
+    /// Objects are missing or damaged.
+    Missing,
+    /// The bucket has records that a log lacks.
+    Conflict,
+    /// The node was restored from a backup.
+    ReadOnly,
+    /// The store refuses to delete objects.
+    Deletes,
     IndexMemory,
     /// A transaction is open, or damage awaits its repair.
     Records,
@@ -57,8 +67,12 @@ pub(super) struct Survey {
 struct Totals {
     status: Status,
     index_bytes: usize,
+    is_bucket_used: bool,
     /// The name of a partition whose moves have waited for long.
     held: Option<String>,
+    /// The descriptions of a partition with missing records, and of one with conflicting objects.
+    missing: Option<String>,
+    conflict: Option<String>,
 }
 
 impl Survey {
@@ -69,12 +83,24 @@ impl Survey {
 }
 
 impl Hold {
-    pub const ALL: [Self; 3] = [Self::Store, Self::IndexMemory, Self::Records];
+    pub const ALL: [Self; 7] = [
+        Self::Store,
+        Self::Missing,
+        Self::Conflict,
+        Self::ReadOnly,
+        Self::Deletes,
+        Self::IndexMemory,
+        Self::Records,
+    ];
 
     /// Returns the label `reason` of the metric `thalweg_cleanup_held`.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Store => "remote_store",
+            Self::Missing => "remote_missing",
+            Self::Conflict => "remote_conflict",
+            Self::ReadOnly => "remote_read_only",
+            Self::Deletes => "remote_deletes_refused",
             Self::IndexMemory => "remote_index_memory",
             Self::Records => "remote_moves_wait",
         }
@@ -109,7 +135,9 @@ impl Tiering {
         }
         if self.survey.next.is_none() {
             let mut totals = std::mem::take(&mut self.survey.running);
-            totals.index_bytes += self.deletions.obsolete.len() * OBSOLETE_KEY_BYTES;
+            let obsolete: usize = self.deletions.obsolete.iter().map(VecDeque::len).sum();
+            totals.index_bytes += obsolete * OBSOLETE_KEY_BYTES;
+            totals.is_bucket_used = context.metadata.has_tiered_topics();
             self.survey.finished = totals;
         }
     }
@@ -121,8 +149,10 @@ impl Tiering {
         let due = partition.due_bytes(partition.local_start, object_bytes, context.journal);
         totals.status.due_bytes += due.unwrap_or(0);
         let Some(loaded) = partition.loaded() else {
-            if partition.local_start > Offset(0) {
-                totals.status.unloaded_partitions += 1;
+            let has_remote = partition.local_start > Offset(0);
+            totals.status.unloaded_partitions += u64::from(has_remote);
+            // The earlier the first marker is stored, the fewer copies of the bucket lack it.
+            if has_remote || !was_always_tiered(context.metadata, partition.leadership.id) {
                 self.request_load(stream, false, context.now);
             }
             return;
@@ -133,7 +163,16 @@ impl Tiering {
         totals.index_bytes += loaded.index.memory_bytes();
         let since = partition.held_since;
         if since.is_some_and(|since| context.now.since(since) >= HELD_REPORTED_AFTER) {
-            totals.held = Some(format!("{}-{}", loaded.topic, loaded.partition));
+            totals.held = Some(loaded.name());
+        }
+        totals.missing = totals.missing.take().or_else(|| describe_missing(loaded));
+        totals.conflict = totals.conflict.take().or_else(|| describe_conflict(loaded));
+        if loaded.is_listing_due(self.identity.absent_at, context.now) {
+            self.request_listing(stream, false, context.now);
+        }
+        self.retry_unreadable(stream, context.now);
+        if self.partitions[&stream].failed_uploads > 0 {
+            self.queue_move(stream);
         }
     }
 
@@ -141,7 +180,7 @@ impl Tiering {
     pub fn status(&self) -> Status {
         Status {
             errors: self.store.errors,
-            uploaded_bytes: self.moves.uploaded_bytes,
+            uploaded_bytes: self.moves.uploads.uploaded_bytes,
             fetched_bytes: self.downloads.fetched_bytes,
             ..self.survey.finished.status
         }
@@ -167,6 +206,24 @@ impl Tiering {
                  and their remote records may be unavailable: {problem}. 'thalweg doctor' tests it."
             )
         });
+        let store = store.or_else(|| {
+            let problem = self.store.object_problem(now)?;
+            Some(format!(
+                "The object store fails for some objects, whose records wait: {problem}. 'thalweg \
+                 doctor' tests it."
+            ))
+        });
+        let deletes = self.store.delete_problem(now).map(|problem| {
+            format!("The objects of deleted records stay in the object store: {problem}.")
+        });
+        let totals = &self.survey.finished;
+        let read_only = (self.settings.is_read_only && totals.is_bucket_used).then(|| {
+            "This node was restored from a backup, and only reads the object store, so tiered \
+             topics neither move nor delete records. If no other cluster uses that bucket any \
+             more, stop the node, and run 'thalweg cluster recover --restored --write-bucket \
+             --execute' on its data directory."
+                .to_owned()
+        });
         let memory = (self.survey.index_bytes() > self.share).then(|| {
             "The list of remote objects exceeds its memory, so no records move. Give the broker \
              more memory or a larger cache.bytes, or shorten a retention."
@@ -179,7 +236,32 @@ impl Tiering {
                  nodes whose replicas can repair its damage."
             )
         });
-        let all = Hold::ALL.into_iter().zip([store, memory, records]);
+        let (missing, conflict) = (totals.missing.clone(), totals.conflict.clone());
+        let texts = [
+            store, missing, conflict, read_only, deletes, memory, records,
+        ];
+        let all = Hold::ALL.into_iter().zip(texts);
         all.filter_map(|(hold, text)| Some((hold, text?))).collect()
     }
+}
+
+fn describe_missing(loaded: &Loaded) -> Option<String> {
+    let (offsets, name) = (loaded.missing()?, loaded.name());
+    let (first, last) = (offsets.start.max(loaded.index.start()).0, offsets.end.0 - 1);
+    let Loaded { prefix, topic, .. } = loaded;
+    Some(format!(
+        "The offsets {first} to {last} of {name} are missing or damaged in the object store, so \
+         consumers get CORRUPT_MESSAGE there. Restore the objects below {prefix}/, which needs no \
+         restart. If they are lost, see 'thalweg tier abandon {topic} --missing'."
+    ))
+}
+
+fn describe_conflict(loaded: &Loaded) -> Option<String> {
+    let (end, name, topic) = (loaded.conflicts.end()?.0, loaded.name(), &loaded.topic);
+    Some(format!(
+        "The object store has records of {name} below offset {end} that the log is not known to \
+         have, as after a restore or the loss of a disk, so that partition neither moves nor \
+         deletes records. Save them with 'thalweg tier restore {topic} --to NAME', and then see \
+         'thalweg tier abandon {topic} --conflicting'."
+    ))
 }

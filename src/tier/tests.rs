@@ -130,14 +130,25 @@ fn the_index_agrees_with_a_decision_for_each_offset() {
                 Object::Data(data) => (data.first..data.end).contains(&Offset(*offset)),
                 Object::Marker(marker) => Offset(*offset) < marker.end,
             };
-            let covering = objects.iter().filter(covers);
+            let covering = objects.iter().filter(covers).filter(|it| !it.is_inferred());
             covering.max_by_key(|it| (it.rank(), matches!(it, Object::Marker(_)), **it))
         };
 
         let index = RemoteIndex::resolve(objects.clone(), Offset(local_start));
 
         let deleted = (0..local_start).rfind(|it| matches!(decider(it), Some(Object::Marker(_))));
+        let is_inferred = |offset: &i64| {
+            let mut markers = objects.iter().filter(|it| it.is_inferred()).peekable();
+            let has_record = |it: &Object| matches!(it, Object::Data(it) if it.first.0 <= *offset);
+            markers.peek().is_some()
+                && markers.all(|it| *offset < it.end().0)
+                && !objects.iter().any(has_record)
+        };
+        let deleted = deleted.max((0..local_start).rfind(is_inferred));
         assert_eq!(index.start(), Offset(deleted.map_or(0, |it| it + 1)));
+        let again = RemoteIndex::resolve(index.deciding_objects(), Offset(local_start));
+        assert!(again.spans_from(Offset(0)).eq(index.spans_from(Offset(0))));
+        assert_eq!(again.start(), index.start());
         for offset in index.start().0..local_start {
             let span = index.spans_from(Offset(offset)).next();
             let found = span.filter(|it| it.first.0 <= offset);

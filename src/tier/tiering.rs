@@ -2,19 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::conflicts::Comparisons;
 use super::deletion::{DeletionRequest, DeletionTicket, Deletions};
 use super::downloads::Downloads;
 use super::identity::Identity;
-use super::load::{Load, Loaded, Loads};
+use super::load::{Attempts, Load, Loads};
+use super::loaded::Loaded;
 use super::moves::Moves;
 use super::retention::DueMove;
 use super::status::Survey;
-use super::store::{Completion, Purpose, Store};
+use super::store::{Completion, Kind, Purpose, Store};
 use super::tombstones::Tombstones;
+use super::writes::Writes;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Ticks};
 use thalweg_cluster::{Metadata, TierCommand};
-use thalweg_journal::{Journal, StreamId};
+use thalweg_journal::{Journal, ReadDone, StreamId};
 use thalweg_log::{Leadership, LogError, Offset, Partitions};
 use thalweg_runtime::store::StoreRequest;
 
@@ -44,6 +47,8 @@ pub struct Settings {
     /// Whether it also stores the identity object, and deletes the prefixes of tombstones. One
     /// shard of the cluster does.
     pub maintains_bucket: bool,
+    /// Whether the node was restored from a backup, whose original may still use the bucket.
+    pub is_read_only: bool,
 }
 
 /// What the shard must take and act on after a step.
@@ -64,6 +69,12 @@ pub(super) struct RemotePartition {
     /// The local start as this state assumes it. If anything else changes it, the leadership ends.
     pub local_start: Offset,
     pub load: Load,
+    pub attempts: Attempts,
+    /// `None` until the first listing is accepted.
+    pub loaded: Option<Box<Loaded>>,
+    pub has_failed_marker: bool,
+    /// The failures of the last upload that has given way to another partition's.
+    pub failed_uploads: u32,
     /// The records that the last retention check has found past their local retention.
     pub due: Option<DueMove>,
     /// Whether the partition is in the queue of `Moves`.
@@ -90,6 +101,8 @@ pub struct Tiering {
     pub(super) store: Store,
     pub(super) identity: Identity,
     pub(super) loads: Loads,
+    pub(super) comparisons: Comparisons,
+    pub(super) writes: Writes,
     pub(super) moves: Moves,
     pub(super) deletions: Deletions,
     pub(super) tombstones: Tombstones,
@@ -117,17 +130,17 @@ impl<'a> Context<'a> {
 
 impl RemotePartition {
     pub fn loaded(&self) -> Option<&Loaded> {
-        match &self.load {
-            Load::Done(loaded) => Some(loaded),
-            _ => None,
-        }
+        self.loaded.as_deref()
     }
 
     pub fn loaded_mut(&mut self) -> Option<&mut Loaded> {
-        match &mut self.load {
-            Load::Done(loaded) => Some(loaded),
-            _ => None,
-        }
+        self.loaded.as_deref_mut()
+    }
+
+    /// Returns whether the partition is loaded, and may begin an object or a marker.
+    pub fn may_write(&self) -> bool {
+        let is_free = |it: &Loaded| it.conflicts.allow_writes() && it.abandoned_objects == 0;
+        matches!(self.load, Load::Idle) && self.loaded().is_some_and(is_free)
     }
 }
 
@@ -145,6 +158,8 @@ impl Tiering {
             store: Store::default(),
             identity: Identity::default(),
             loads: Loads::default(),
+            comparisons: Comparisons::default(),
+            writes: Writes::new(),
             moves: Moves::default(),
             deletions: Deletions::default(),
             tombstones: Tombstones::default(),
@@ -157,6 +172,10 @@ impl Tiering {
     pub fn step(&mut self, context: &mut Context<'_>) {
         self.store.wake_at = None;
         self.identity.follow(context.metadata);
+        self.store.set_rate(Kind::Upload, self.settings.copy_rate);
+        self.store.set_rate(Kind::Read, self.settings.fetch_rate);
+        self.advance_writes(context);
+        self.advance_comparisons(context);
         self.advance_deletions(context);
         self.advance_moves(context);
         self.advance_downloads(context);
@@ -213,19 +232,36 @@ impl Tiering {
     /// Handles the result of a request to the object store.
     pub fn on_completed(&mut self, completion: Completion, log: &mut Partitions, now: Ticks) {
         self.wake();
-        let (purpose, started, result) = self.store.complete(completion, now);
-        match purpose {
-            Purpose::ReadIdentity(name) => self.identity.on_read(name, started, result.is_ok()),
-            Purpose::StoreIdentity(name) => self.on_identity_stored(name, result.is_ok()),
-            Purpose::List(leadership) => self.on_listed(leadership, result.ok(), log, now),
-            Purpose::FirstMarker(it) => self.on_first_marker_stored(it, result.is_ok(), log, now),
-            Purpose::Marker(leadership) => self.on_marker_stored(leadership, result.is_ok(), log),
-            Purpose::Upload(it, first) => self.moves.on_uploaded(it, first, result.is_ok()),
+        let (request, result) = self.store.complete(completion, now);
+        let (during, key, is_ok) = (request.started..now, request.key, result.is_ok());
+        if request.is_retry && !is_ok {
+            // This read tells the failure of one object from that of the store.
+            self.identity.is_verified_since(request.started);
+        }
+        match request.purpose {
+            Purpose::ReadIdentity(name) => {
+                self.identity.on_read(name, during, result.err().as_ref())
+            }
+            Purpose::StoreIdentity(name) => self.on_identity_stored(name, is_ok),
+            Purpose::List(it) => self.on_listed(it, result.ok().zip(Some(during.start)), log, now),
+            Purpose::Put(write) => self.on_put((write, key), during, is_ok, log),
+            Purpose::ReadBack(write) => self.on_read_back(write, is_ok, log, now),
+            Purpose::Compare => self.comparisons.on_store_read(result),
             Purpose::Footer(read) => self.on_footer_read(read, result, now),
             Purpose::Chunks(read) => self.on_chunks_read(&read, result, now),
-            Purpose::Delete(key) => self.deletions.on_deleted(key, result.is_ok()),
-            Purpose::ListTombstone(id) => self.on_tombstone_listed(id, result.ok(), now),
+            Purpose::Delete(abandoner) => self.on_deleted((key, abandoner), is_ok, log),
+            Purpose::ListTombstone => self.tombstones.on_listed(result.ok(), during),
+            Purpose::DeleteOfTombstone => self.tombstones.on_deleted(is_ok),
         }
+    }
+
+    /// Handles the result of a journal read with the token `TIER_READ`.
+    pub fn on_journal_read(&mut self, done: ReadDone) {
+        match self.comparisons.is_reading_journal() {
+            true => self.comparisons.on_journal_read(&done),
+            false => self.moves.on_journal_read(done),
+        }
+        self.wake();
     }
 
     /// Returns whether this shard leads the tiered partition, which then has a current state.
@@ -241,7 +277,11 @@ impl Tiering {
         let partition = RemotePartition {
             leadership,
             local_start,
-            load: Load::NotNeeded,
+            load: Load::Idle,
+            attempts: Attempts::default(),
+            loaded: None,
+            has_failed_marker: false,
+            failed_uploads: 0,
             due: None,
             is_queued: false,
             held_since: None,
@@ -274,6 +314,14 @@ impl Tiering {
         log.end_leadership(stream);
         self.wake_readers(stream, log);
         false
+    }
+
+    /// Continues the moves and the deletions of a validated partition, if they may.
+    pub(super) fn resume_writes(&mut self, stream: StreamId) {
+        self.answer_abandons(stream);
+        self.queue_move(stream);
+        self.queue_deletion(stream);
+        self.wake();
     }
 
     /// Makes the fetches and searches that wait for the partition try again.

@@ -79,6 +79,9 @@ pub const DISK_USE: i32 = 10_091;
 /// bytes in the object store as an i64, or -1 if they are unknown.
 pub const REMOTE_BYTES: i32 = 10_092;
 
+/// A Thalweg tagged field in a partition of a DeleteRecords request: see `abandon`.
+pub const ABANDON: i32 = 10_099;
+
 /// An empty Thalweg tagged field in ApiVersions, sent only to the CLI: broker ids are the node id
 /// times 1000 plus the shard.
 pub const BROKER_IDS_OF_NODES: i32 = 10_012;

@@ -59,6 +59,8 @@ pub mod throttle;
 mod writer;
 
 #[doc(hidden)]
+pub mod abandon;
+#[doc(hidden)]
 pub mod awaited;
 pub mod client;
 #[doc(hidden)]

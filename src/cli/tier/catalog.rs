@@ -77,8 +77,13 @@ impl Catalog {
         ))
     }
 
-    /// Returns the only topic that has this name or tier id.
-    pub fn find(&self, wanted: &str) -> Result<StoredTopic, Failure> {
+    /// Returns the only topic that has this name or tier id. Of several, that which `copy` returns
+    /// does not count.
+    pub fn find(
+        &self,
+        wanted: &str,
+        copy: impl FnOnce() -> Result<Option<TierId>, Failure>,
+    ) -> Result<StoredTopic, Failure> {
         let mut ids = self.ids()?;
         match TierId::parse(wanted).filter(|id| ids.contains(id)) {
             Some(id) => ids = vec![id],
@@ -87,6 +92,10 @@ impl Catalog {
                     ids.extend((self.name(id)?.as_deref() == Some(wanted)).then_some(id));
                 }
             }
+        }
+        if ids.len() > 1 {
+            let copy = copy()?;
+            ids.retain(|id| Some(*id) != copy);
         }
         let (url, wanted) = (&self.url, shown(wanted));
         match ids[..] {

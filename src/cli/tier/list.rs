@@ -12,7 +12,7 @@ use thalweg_client::nonblocking::tasks::some_of;
 
 pub(super) fn run(options: &List, catalog: &Catalog) -> Result<(), Failure> {
     let (text, json) = match &options.topic {
-        Some(wanted) => partitions(&catalog.find(wanted)?),
+        Some(wanted) => partitions(&catalog.find(wanted, || Ok(None))?),
         None => topics(catalog)?,
     };
     match options.output {

@@ -1,8 +1,10 @@
 //! `thalweg tier`: reads the bucket of tiered storage without a broker's metadata.
 //!
 //! `catalog` finds topics and resolves their listings, `reader` verifies a partition's objects and
-//! splits them into batches, and `restore` and `copy` append those to a new topic.
+//! splits them into batches, and `restore` and `copy` append those to a new topic. `abandon` only
+//! asks the brokers.
 
+mod abandon;
 mod catalog;
 mod copy;
 mod list;
@@ -16,6 +18,7 @@ use clap::{Args, Subcommand};
 
 use super::arguments::{Broker, Output};
 use super::{Failure, paths};
+use abandon::Abandon;
 use catalog::Catalog;
 use thalweg_admin::tier_table::STORE_URL;
 use thalweg_client::Connector;
@@ -41,6 +44,12 @@ pub enum Tier {
     /// damaged, unless --skip-missing is given.
     #[command(after_help = "Example:\n  thalweg tier restore orders --url s3://bucket/prefix")]
     Restore(Restore),
+    /// Give up the records on which a topic and its bucket disagree. Without --execute, only shows
+    /// them.
+    ///
+    /// 'thalweg cluster status' says when this is needed. Needs Delete on the topic.
+    #[command(after_help = "Example:\n  thalweg tier abandon orders --conflicting")]
+    Abandon(Abandon),
 }
 
 /// Flags of `tier list`.
@@ -111,6 +120,7 @@ pub fn run(command: &Tier, connector: &Connector) -> Result<u8, Failure> {
     match command {
         Tier::List(options) => list::run(options, &options.source.open()?),
         Tier::Restore(options) => restore::run(options, &options.source.open()?, connector),
+        Tier::Abandon(options) => abandon::run(options, connector),
     }
     .map(|()| 0)
 }

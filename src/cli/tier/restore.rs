@@ -19,6 +19,7 @@ use thalweg_client::nonblocking::routing::Client;
 use thalweg_client::nonblocking::tasks::{Context, some_of};
 use thalweg_client::nonblocking::{Driver, Timing};
 use thalweg_client::{Connector, RetryPolicy, lock, requests, shown};
+use thalweg_log::TierId;
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
 /// The partitions that are copied at a time. Each holds one object and one append in memory.
@@ -46,7 +47,7 @@ pub(super) fn run(
     catalog: &Catalog,
     connector: &Connector,
 ) -> Result<(), Failure> {
-    let stored = &catalog.find(&options.topic)?;
+    let stored = &catalog.find(&options.topic, || incomplete_copy(options, connector))?;
     let name = options
         .to
         .as_ref()
@@ -69,6 +70,27 @@ pub(super) fn run(
     let copied = job.for_each_partition(|attempt, progress| attempt.run(progress))?;
     job.admit_producers()?;
     job.report(&copied)
+}
+
+/// Returns the tier id under which an interrupted restore has itself begun to move records.
+fn incomplete_copy(options: &Restore, connector: &Connector) -> Result<Option<TierId>, Failure> {
+    let name = options.to.as_ref().unwrap_or(&options.topic);
+    let driver = driver(options, connector);
+    let topology =
+        driver.block_on(Client::new(context(&driver), Side::Target).topology_of(&[name]))?;
+    if !topology.topics.contains_key(name.as_str()) || !is_mirroring(options, connector, name)? {
+        return Ok(None);
+    }
+    // A topic that is created as a tiered one has its topic id as its tier id.
+    let id = topology.topic(name)?.id;
+    Ok(Some(TierId::from_bytes(id.into_bytes())))
+}
+
+fn is_mirroring(options: &Restore, connector: &Connector, topic: &str) -> Result<bool, Failure> {
+    let admin = options.broker.admin(connector);
+    let configs = admin.describe_configs(ConfigResource::Topic(topic))?;
+    let found = configs.iter().find(|it| it.name.as_str() == MIRROR_STATE);
+    Ok(found.and_then(|it| it.value.as_deref()) == Some(MirrorState::Mirroring.name()))
 }
 
 impl Job<'_> {
@@ -119,10 +141,7 @@ impl Job<'_> {
             admin.create_topic(self.name, counts, &Vec::from_iter(configs))?;
             return Ok(true);
         }
-        let configs = admin.describe_configs(ConfigResource::Topic(self.name))?;
-        let found = configs.iter().find(|it| it.name.as_str() == MIRROR_STATE);
-        let is_mirroring =
-            found.and_then(|it| it.value.as_deref()) == Some(MirrorState::Mirroring.name());
+        let is_mirroring = is_mirroring(options, self.connector, self.name)?;
         if is_mirroring && topology.topic(self.name)?.partition_count() >= needed {
             return Ok(false);
         }
@@ -189,7 +208,8 @@ impl Job<'_> {
             if !retry.is_retrying() {
                 hint(&format!("Retrying: {}", failure.message));
             }
-            failure.message += "; run the command again to continue";
+            let id = self.stored.id;
+            failure.message += &format!("; run the command again to continue, for the id {id}");
             retry.wait(failure)?;
             client.switch_broker();
         }
@@ -261,9 +281,13 @@ impl Job<'_> {
     }
 
     fn driver(&self) -> Driver {
-        let servers = &self.options.broker.bootstrap_server;
-        Driver::new("thalweg-tier").with_cluster(Side::Target, self.connector.clone(), servers)
+        driver(self.options, self.connector)
     }
+}
+
+fn driver(options: &Restore, connector: &Connector) -> Driver {
+    let servers = &options.broker.bootstrap_server;
+    Driver::new("thalweg-tier").with_cluster(Side::Target, connector.clone(), servers)
 }
 
 fn context(driver: &Driver) -> Context<'_> {

@@ -10,6 +10,7 @@ use crate::offsets::OffsetLookup;
 use crate::requests::topic_name;
 use crate::responses::{Entries, rows};
 use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown};
+use thalweg_wire::abandon::Abandon;
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
@@ -58,15 +59,38 @@ impl Admin {
         Err(failure)
     }
 
+    /// Gives up records of a tiered topic. Returns their end in each partition, or 0 without any.
+    pub fn abandon(&self, name: &str, abandon: Abandon) -> Result<BTreeMap<i32, i64>, Failure> {
+        let (mut cluster, mut ends) = (self.leaders_of(name)?, BTreeMap::new());
+        let part = |index| abandon.to_partition(index);
+        let result = self.call_leaders(&mut cluster, name, part, &mut ends);
+        result.map(|()| ends).map_err(|mut failure| {
+            failure.message += "; 'thalweg cluster status' shows what holds tiered storage back";
+            failure
+        })
+    }
+
     fn delete_records(&self, name: &str, starts: &mut BTreeMap<i32, i64>) -> Result<(), Failure> {
         let mut cluster = self.leaders_of(name)?;
-        let id = cluster.topic_id;
         let ends = current_ends(&mut cluster)?;
-        let mut remaining = Vec::from_iter(ends.keys().copied());
+        let part = |index| deletion_below(index, ends[&index]);
+        self.call_leaders(&mut cluster, name, part, starts)
+    }
+
+    /// Sends DeleteRecords with the `part` of each partition, and collects the low watermarks.
+    fn call_leaders(
+        &self,
+        cluster: &mut Cluster,
+        name: &str,
+        part: impl Fn(i32) -> DeleteRecordsPartition,
+        starts: &mut BTreeMap<i32, i64>,
+    ) -> Result<(), Failure> {
+        let id = cluster.topic_id;
+        let mut remaining = cluster.partitions();
         while !remaining.is_empty() {
             let mut round = Round::default();
             for (leader, partitions) in cluster.by_leader(&remaining) {
-                let request = delete_records_request(name, &partitions, |it| ends[&it]);
+                let request = request_of(name, partitions.iter().copied().map(&part));
                 let result = cluster.client(leader).and_then(|client| {
                     client.check_topic_id(name, id)?;
                     client.call(&request)
@@ -151,11 +175,20 @@ pub fn delete_records_request(
     partitions: &[i32],
     below: impl Fn(i32) -> i64,
 ) -> DeleteRecordsRequest {
-    let partitions = partitions.iter().map(|index| {
-        DeleteRecordsPartition::default()
-            .with_partition_index(*index)
-            .with_offset(below(*index))
-    });
+    let parts = partitions.iter().map(|it| deletion_below(*it, below(*it)));
+    request_of(name, parts)
+}
+
+fn deletion_below(index: i32, offset: i64) -> DeleteRecordsPartition {
+    DeleteRecordsPartition::default()
+        .with_partition_index(index)
+        .with_offset(offset)
+}
+
+fn request_of(
+    name: &str,
+    partitions: impl Iterator<Item = DeleteRecordsPartition>,
+) -> DeleteRecordsRequest {
     let topic = DeleteRecordsTopic::default()
         .with_name(topic_name(name))
         .with_partitions(partitions.collect());

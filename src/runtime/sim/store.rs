@@ -34,6 +34,8 @@ pub struct StoreFaults {
     pub late: u64,
     /// Rate of reads that return a flipped bit. Each object has at most one such read.
     pub read_flip: u64,
+    /// Rate of listings that succeed, but end early, lack objects, or are empty.
+    pub short_listing: u64,
     pub refuses_deletes: bool,
 }
 
@@ -43,6 +45,10 @@ pub struct StoreFaults {
 pub struct SimStore {
     pub bucket: Bucket,
     pub faults: StoreFaults,
+    /// Requests for the objects whose keys begin with one of these are refused.
+    pub refused_keys: Vec<String>,
+    /// The number of listings so far.
+    pub listings: u64,
     random: Random,
     flipped: BTreeSet<String>,
 }
@@ -103,6 +109,7 @@ impl StoreFaults {
         response_lost: 0,
         late: 0,
         read_flip: 0,
+        short_listing: 0,
         refuses_deletes: false,
     };
 }
@@ -112,6 +119,8 @@ impl SimStore {
         Self {
             bucket,
             faults: StoreFaults::NONE,
+            refused_keys: Vec::new(),
+            listings: 0,
             random: Random::with_seed(seed),
             flipped: BTreeSet::new(),
         }
@@ -120,6 +129,24 @@ impl SimStore {
     fn latency(&mut self) -> Span {
         let (min, max) = self.faults.latency;
         Span(min.0 + self.random.below(max.0 - min.0 + 1))
+    }
+
+    fn denies(&self, op: &StoreOp) -> bool {
+        match op {
+            StoreOp::Delete { .. } if self.faults.refuses_deletes => true,
+            StoreOp::Put { key, .. } | StoreOp::Get { key, .. } | StoreOp::Delete { key } => {
+                self.refused_keys.iter().any(|it| key.starts_with(it))
+            }
+            StoreOp::List { .. } => false,
+        }
+    }
+
+    fn shorten(&mut self, listed: &mut Vec<(String, u64)>) {
+        match self.random.below(3) {
+            0 => listed.clear(),
+            1 => listed.truncate(self.random.below(listed.len() as u64 + 1) as usize),
+            _ => listed.retain(|_| !self.random.one_in(4)),
+        }
     }
 }
 
@@ -131,7 +158,7 @@ impl<M: Machine> World<M> {
             return self.respond_from_store(slot, Span(0), message);
         };
         let (latency, faults, bucket) = (store.latency(), store.faults, store.bucket.clone());
-        let is_denied = faults.refuses_deletes && matches!(request.op, StoreOp::Delete { .. });
+        let is_denied = store.denies(&request.op);
         // The fault, the time until the error, and the time until the effect if there is one.
         let fault = if is_denied || store.random.one_in(faults.refused) {
             Some(("store: refused", latency, None))
@@ -178,6 +205,11 @@ impl<M: Machine> World<M> {
                 if !is_last {
                     let at = self.now + store.latency();
                     return self.schedule(at, Due::Store(Box::new(step)));
+                }
+                store.listings += 1;
+                if store.random.one_in(store.faults.short_listing) {
+                    self.tally.hit("store: short listing");
+                    store.shorten(&mut step.listed);
                 }
                 Ok(StoreOutput::Listing(step.listed))
             }

@@ -32,6 +32,8 @@ pub struct RecoveryReport {
     pub older: Vec<String>,
     /// Partitions without a surviving replica.
     pub lost: Vec<String>,
+    /// The names of the tiered topics.
+    pub tiered: Vec<String>,
     /// The number of partitions with records on this node that its metadata does not know.
     pub unknown: usize,
     /// Whether a shard with such records refuses to start without `--accept-metadata`.
@@ -62,6 +64,12 @@ pub fn recover(
         dir.rewrite(manifest)?;
     }
     Ok(report)
+}
+
+/// Returns the names of the tiered topics.
+pub fn tiered_topics(metadata: &Metadata) -> Vec<String> {
+    let tiered = metadata.topics().filter(|it| it.config.tier.id.is_some());
+    tiered.map(|it| it.name.to_string()).collect()
 }
 
 /// Validates `survivors` and `join` against the node's metadata, and returns the recovery request.
@@ -215,6 +223,7 @@ impl RecoveryReport {
             recovery,
             node,
             others: others.filter(|it| *it != node).map(|it| it.0).collect(),
+            tiered: tiered_topics(metadata),
             has_separate_brokers: separate_brokers(metadata).next().is_some(),
             end,
             current_until: metadata.retention_clock().map(|at| at.0),

@@ -173,6 +173,10 @@ impl From<LogError> for ApiError {
                     first.0, end.0
                 ),
             ),
+            LogError::RemoteReadOnly => Self::new(
+                Code::PolicyViolation,
+                "the node was restored from a backup, and only reads the object store",
+            ),
             LogError::EndNotKnown => Self::new(
                 Code::OffsetNotAvailable,
                 "the partition has a new leader, whose high watermark has not caught up yet",

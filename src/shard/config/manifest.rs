@@ -41,6 +41,9 @@ pub struct Manifest {
     /// Lower ids are replaced, because the backup may lack epochs that producers have used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_below: Option<i64>,
+    /// Whether the directory was restored from a backup, and its original may still use the bucket.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_bucket_read_only: bool,
     /// The directory was created for a node of a cluster. Releases up to 0.2.0 (commit 6786e400)
     /// did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -104,6 +107,7 @@ impl Manifest {
             recovery: None,
             accepted_history: BTreeMap::new(),
             restored_below: None,
+            is_bucket_read_only: false,
             created_with_peers: false,
             peer_address: None,
             has_added_shards: false,

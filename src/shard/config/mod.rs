@@ -99,6 +99,8 @@ pub struct Defaults {
     pub accepted_history: Option<HistoryPosition>,
     /// `Manifest::restored_below`, or 0. `ShardConfig::apply` keeps it.
     pub restored_below: i64,
+    /// `Manifest::is_bucket_read_only`. `ShardConfig::apply` keeps it.
+    pub is_bucket_read_only: bool,
 }
 
 /// Limits of each connection.
@@ -130,6 +132,7 @@ impl Default for Defaults {
             memory: MemoryLimits::MAX,
             accepted_history: None,
             restored_below: 0,
+            is_bucket_read_only: false,
         }
     }
 }

@@ -201,6 +201,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::EndNotKnown
         | LogError::Remote
         | LogError::RemoteMissing { .. }
+        | LogError::RemoteReadOnly
         | LogError::CoordinatorFenced { .. }
         | LogError::FencedLeaderEpoch { .. }
         | LogError::UnknownLeaderEpoch { .. }

@@ -418,6 +418,8 @@ pub enum PartitionQuery {
     DeleteRecords {
         before: Option<Offset>,
     },
+    /// Gives up the records of a tiered partition on which the object store disagrees.
+    Abandon(thalweg_wire::abandon::Abandon),
     /// Lists the copies of records that are set aside, after the one in the queried stream.
     ListSetAside,
     /// Deletes the copy in the queried stream.

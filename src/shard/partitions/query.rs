@@ -99,16 +99,7 @@ impl ReplicaManager {
                 }
                 continue;
             }
-            if let PartitionQuery::DeleteRecords { before } = part.query
-                && self.partitions.is_tiered(part.stream)
-            {
-                self.delete_tiered(
-                    pending.reply,
-                    &part,
-                    before,
-                    pending.until,
-                    &mut turn.outbox,
-                );
+            if self.delete_tiered(pending.reply, &part, pending.until, &mut turn.outbox) {
                 continue;
             }
             let (found, waits) = match turn.now.ticks < pending.until {
@@ -164,6 +155,10 @@ impl ReplicaManager {
                     deleted.is_ok(),
                 );
             }
+            // An untiered partition has nothing to give up.
+            PartitionQuery::Abandon(_) => (partitions.local_start(stream))
+                .map(|_| QueryResult::LogStart(Offset(0)))
+                .ok_or_else(|| partitions.missing(stream)),
             PartitionQuery::DeleteRecords { before } => {
                 let token = self.acks.next_token();
                 let deleted = partitions.delete_records(&mut self.journal, stream, before, token);

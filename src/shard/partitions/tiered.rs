@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use crate::message::{
-    FetchPart, FetchedPart, ListOffsetsQuery, Outbox, PartIndex, QueryPart, QueryResult, Results,
+    FetchPart, FetchedPart, ListOffsetsQuery, Outbox, PartIndex, PartitionQuery, QueryPart,
+    QueryResult, Results,
 };
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
@@ -15,8 +16,8 @@ use thalweg_base::limits::MESH_CALLS_MAX;
 use thalweg_base::{IdMap, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_journal::{JournalError, StreamId};
-use thalweg_log::{Leadership, LogError, Offset, OffsetSearch};
-use thalweg_tier::{Context, DeletionTicket, FetchLimits, RemoteRead, RemoteSearch};
+use thalweg_log::{Leadership, LogError, Offset, OffsetSearch, Partitions};
+use thalweg_tier::{Context, DeletionTicket, FetchLimits, RemoteRead, RemoteSearch, Tiering};
 
 use super::ReplicaManager;
 use super::acks::ReplyId;
@@ -29,6 +30,8 @@ pub(super) const QUERY_WAIT_MAX: Span = Span::seconds(15);
 const FAILING_QUERY_WAIT_MAX: Span = Span::seconds(1);
 /// The longest that a deletion waits for its marker, and then for its commit.
 const DELETION_WAIT_MAX: Span = Span::seconds(60);
+
+type Requested = Result<DeletionTicket, LogError>;
 
 #[derive(Debug, Default)]
 pub(super) struct TieredRequests {
@@ -216,8 +219,31 @@ impl ReplicaManager {
         self.tiering.wake_by(place.until);
     }
 
-    /// Handles DeleteRecords for a tiered partition.
+    /// Handles a query that deletes records of a tiered partition. Returns false for any other.
     pub(super) fn delete_tiered(
+        &mut self,
+        reply: ReplyId,
+        part: &QueryPart,
+        until: Ticks,
+        out: &mut Outbox,
+    ) -> bool {
+        let is_tiered = || self.partitions.is_tiered(part.stream);
+        match part.query {
+            PartitionQuery::DeleteRecords { before } if is_tiered() => {
+                self.delete_below(reply, part, before, until, out);
+            }
+            PartitionQuery::Abandon(abandon) if is_tiered() => {
+                let place = (reply, self.acks.add_search(reply, part.place));
+                self.await_ticket(place, until, out, |tiering, log, until, now| {
+                    tiering.abandon(part.stream, (abandon, until), log, now)
+                });
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn delete_below(
         &mut self,
         reply: ReplyId,
         part: &QueryPart,
@@ -248,12 +274,25 @@ impl ReplicaManager {
         until: Ticks,
         out: &mut Outbox,
     ) {
+        self.await_ticket((reply, index), until, out, |tiering, log, until, now| {
+            tiering.delete_records(stream, (end, until), log, now)
+        });
+    }
+
+    /// Completes a part of a reply once the deletion that `request` starts has ended.
+    fn await_ticket(
+        &mut self,
+        (reply, index): (ReplyId, usize),
+        until: Ticks,
+        out: &mut Outbox,
+        request: impl FnOnce(&mut Tiering, &mut Partitions, Ticks, Ticks) -> Requested,
+    ) {
         if !self.tiered.admit(reply) {
             return (self.acks).deletion_finished(reply, index, Err(LogError::TimedOut), out);
         }
         let now = self.acks.now;
-        let request = (end, until.min(now + DELETION_WAIT_MAX));
-        match (self.tiering).delete_records(stream, request, &mut self.partitions, now) {
+        let until = until.min(now + DELETION_WAIT_MAX);
+        match request(&mut self.tiering, &mut self.partitions, until, now) {
             Ok(ticket) => _ = self.tiered.deletions.insert(ticket, (reply, index)),
             Err(error) => {
                 self.tiered.release(reply);

@@ -8,6 +8,7 @@ use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use crate::metadata::MetadataCopy;
 use thalweg_cluster::Uuid;
 use thalweg_log::Offset;
+use thalweg_wire::abandon::Abandon;
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -37,7 +38,8 @@ impl Shard {
                 };
                 let index = partition.partition_index;
                 let (metadata, name) = (&self.metadata, &topic.name);
-                let query = PartitionQuery::DeleteRecords { before };
+                let deletion = PartitionQuery::DeleteRecords { before };
+                let query = Abandon::of(&partition).map_or(deletion, PartitionQuery::Abandon);
                 let found = match partition.unknown_tagged_fields.get(&SET_ASIDE) {
                     Some(address) => metadata.copy_deletion(name, index, address),
                     None => (metadata.partition_query(name, index, Ok(query)))

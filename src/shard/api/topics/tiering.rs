@@ -9,7 +9,8 @@ use thalweg_log::{ConfigError, Overrides, TIER_ID, TierId};
 
 const POLICY: &str = "cleanup.policy";
 
-/// Adds a tier id and the inherited cleanup policy to a command that enables tiered storage.
+/// Adds a tier id and the inherited cleanup policy to a command that enables tiered storage. For a
+/// new topic, `random_id` must be the topic's id: that shows leaders that it was always tiered.
 ///
 /// # Errors
 /// INVALID_CONFIG if the broker has no store, or the local retention exceeds the total one.

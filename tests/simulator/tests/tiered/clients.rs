@@ -35,7 +35,8 @@ fn has_leader(channel: &mut ClientChannel, ledger: &Ledger, world: &mut World) -
 /// Returns whether `code` is a success. After a retriable error, the leader is looked up again.
 fn is_success(code: i16, channel: &mut ClientChannel, ledger: &Ledger, world: &mut World) -> bool {
     if code != 0 {
-        if !(ledger.is_being_tiered && code == ErrorCode::CorruptMessage.code()) {
+        let may_be_missing = ledger.is_being_tiered || ledger.has_met_lies;
+        if !(may_be_missing && code == ErrorCode::CorruptMessage.code()) {
             assert_retriable(code, &ledger.place);
         }
         channel.disconnect(&mut world.cluster);
@@ -137,7 +138,10 @@ impl Clients {
         };
         let data = &response.responses[0].partitions[0];
         let mut seeks = reader > 0 && self.random.one_in(8);
-        if ledger.is_being_tiered && data.error_code == ErrorCode::CorruptMessage.code() {
+        let is_missing = data.error_code == ErrorCode::CorruptMessage.code();
+        if is_missing && ledger.has_met_lies {
+            seeks = true;
+        } else if is_missing && ledger.is_being_tiered {
             ledger.check_start(*offset + 1, world.now_ms());
             seeks = true;
         } else if data.error_code == ErrorCode::OffsetOutOfRange.code() {
@@ -218,7 +222,10 @@ impl Clients {
         {
             assert!(result.low_watermark >= *end, "{result:?} for {end}");
             ledger.check_start(result.low_watermark, world.now_ms());
-            ledger.acked_start = ledger.acked_start.max(result.low_watermark);
+            // Objects that the leader could not see may outrank its marker when they return.
+            if !ledger.has_met_lies {
+                ledger.acked_start = ledger.acked_start.max(result.low_watermark);
+            }
             self.has_deleted = true;
             channel.back_off(&world.cluster, Span::millis(200));
         }

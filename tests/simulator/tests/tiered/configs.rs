@@ -2,12 +2,9 @@
 
 use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, LATEST, TIERED, TOPIC, World};
 use simulator::broker::configs::{self, SET, describe_of, edit_of};
-use simulator::broker::name;
-use thalweg_base::{ReadingValue, ShardId, Span};
-use thalweg_runtime::Machine;
+use thalweg_base::Span;
 use thalweg_runtime::sim::Bucket;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::DeleteTopicsRequest;
 
 const DISABLED: [(&str, &str); 2] = [
     ("remote.storage.enable", "false"),
@@ -20,26 +17,8 @@ fn assert_refused((code, message): (i16, String), part: &str) {
     assert!(message.contains(part), "{message}");
 }
 
-/// Returns whether a node reports that the store holds its moves back.
 fn reports_store(world: &mut World, node: usize) -> bool {
-    let mut all = Vec::new();
-    let machine = world.cluster.net.world(node).machine(ShardId::ZERO);
-    machine.iter().for_each(|it| it.readings(&mut all));
-    all.iter().any(|it| {
-        it.metric.name == "thalweg_cleanup_held"
-            && format!("{:?}", it.label).contains("remote_store")
-            && matches!(it.value, ReadingValue::Whole(1))
-    })
-}
-
-fn delete_topic(world: &mut World) {
-    let request = DeleteTopicsRequest::default()
-        .with_topic_names(vec![name(TOPIC)])
-        .with_timeout_ms(30_000);
-    assert_eq!(
-        world.cluster.call(0, &request, 5).responses[0].error_code,
-        0
-    );
+    world.node_reports(node, "remote_store")
 }
 
 #[test]
@@ -159,7 +138,7 @@ fn a_deleted_topics_prefix_is_emptied_twice_and_no_other_is_touched() {
     let foreign = format!("{}/0/of-another-cluster", "A".repeat(22));
     world.bucket.objects().insert(foreign.clone(), late.clone());
 
-    delete_topic(&mut world);
+    world.delete_topic(TOPIC);
     world.create(TOPIC, 1, &TIERED);
     world.write(FIRST, 3);
 
@@ -258,23 +237,6 @@ pub fn a_leader_with_the_wrong_bucket() {
 #[test]
 fn the_wrong_bucket_is_an_outage() {
     a_leader_with_the_wrong_bucket();
-}
-
-#[test]
-fn an_operator_replaces_a_lost_bucket_by_storing_its_identity() {
-    let mut world = World::with_remote_records(12, 1, 50);
-    world
-        .bucket
-        .objects()
-        .retain(|key, _| key.starts_with("identity/"));
-    (world.bucket.objects().values_mut()).for_each(|it| *it = "any text".into());
-
-    world.restart();
-    world.write(FIRST, 5);
-    world.until_moved(FIRST);
-
-    assert_eq!(world.offset(FIRST, EARLIEST), 50);
-    assert_eq!(world.read(FIRST, 50).len(), 5);
 }
 
 #[test]

@@ -2,14 +2,11 @@
 
 use super::ledger::Retention;
 use super::run::{PARTITIONS, Run};
-use super::world::{LATEST, TIERED, TOPIC};
+use super::world::{TIERED, TOPIC};
 use simulator::broker::configs::{self, SET, edit_of};
 use simulator::cluster::reassignment::reassignment_of;
-use simulator::cluster::transactions::Transactor;
 use thalweg_base::Span;
-use thalweg_base::random::Random;
-use thalweg_runtime::sim::{Bucket, SimDisk, StoreFaults};
-use thalweg_runtime::store::STORE_TIMEOUT;
+use thalweg_runtime::sim::{Bucket, StoreFaults};
 
 /// A kind of failure of the store, by its name.
 type StoreFault = (&'static str, fn(&mut StoreFaults));
@@ -24,13 +21,6 @@ const STORE_FAULTS: [StoreFault; 8] = [
     ("flips bits", |it| it.read_flip = 3),
     ("refuses deletes", |it| it.refuses_deletes = true),
 ];
-
-/// The disks of all nodes at one moment, and the log end offset of each partition.
-pub struct Backup {
-    disks: Vec<Vec<SimDisk>>,
-    wiped: Vec<u64>,
-    ends: Vec<i64>,
-}
 
 impl Run {
     pub fn inject_faults(&mut self) {
@@ -48,6 +38,7 @@ impl Run {
             self.inject_link_fault(node),
             self.inject_store_fault(node),
             self.change_settings(node),
+            self.inject_lie(node).map(str::to_owned),
         ];
         for what in others.into_iter().chain([what]).flatten() {
             self.log_event(&format!("node {node}: {what}"));
@@ -201,6 +192,7 @@ impl Run {
             self.world.cluster.kill(node);
             (self.world).connect_store(node, Some(self.world.bucket.clone()));
         }
+        self.end_lies();
         self.silent_steps = 0;
         self.world.set_all_store_faults(|_| {});
         self.world.settle();
@@ -209,53 +201,5 @@ impl Run {
                 world.try_alter(TOPIC, &TIERED[..1]).0 == 0
             });
         }
-    }
-
-    /// Lets the clients work without faults, and then copies all disks.
-    pub fn back_up(&mut self) -> Backup {
-        self.clear_faults();
-        for step in 0.. {
-            self.step();
-            if step > 500 && self.transactor.is_idle() {
-                break;
-            }
-        }
-        self.disconnect();
-        self.verify();
-        let ends = self.clients.iter();
-        let ends = Vec::from_iter(ends.map(|it| self.world.offset(it.ledger.place, LATEST)));
-        let cluster = &mut self.world.cluster;
-        let disks = Vec::from_iter((0..cluster.nodes).map(|it| cluster.snapshot_disks(it)));
-        let wiped = cluster.wiped.clone();
-        self.log_event(&format!("the disks are backed up at {ends:?}"));
-        Backup { disks, wiped, ends }
-    }
-
-    /// Puts the disks back, but not the bucket. The offsets since the backup are used again.
-    pub fn restore(&mut self, backup: Backup) {
-        let cluster = &mut self.world.cluster;
-        let mut counts = backup.disks.iter().enumerate();
-        if counts.any(|(node, disks)| cluster.shards(node).len() != disks.len()) {
-            return;
-        }
-        (0..cluster.nodes).for_each(|node| cluster.kill(node));
-        // A restore takes longer than a request to the store.
-        cluster.advance(Span(2 * STORE_TIMEOUT.0));
-        for (node, disks) in backup.disks.into_iter().enumerate() {
-            (cluster.net.world(node).disks().zip(disks)).for_each(|(disk, old)| *disk = old);
-        }
-        cluster.wiped = backup.wiped;
-        let now_ms = self.world.now_ms();
-        for (clients, end) in self.clients.iter_mut().zip(backup.ends) {
-            let ledger = &mut clients.ledger;
-            ledger.abandoned_start = ledger.start_max(now_ms).min(end);
-            ledger.entries.retain(|offset, _| *offset < end);
-            ledger.requested_start = ledger.requested_start.min(ledger.end());
-            ledger.acked_start = 0;
-        }
-        self.transactor = Transactor::new(Random::with_seed(self.random.next_u64()), false);
-        self.log_event("the disks are restored");
-        self.world.settle();
-        self.disconnect();
     }
 }

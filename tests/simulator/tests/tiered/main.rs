@@ -7,13 +7,17 @@
 //! - `THALWEG_SIM_FIRST=500` sets the first seed.
 //! - `tests/replay tiered 17` runs only that seed, and so does `tests/replay small_disks 17`.
 
+mod absence;
 mod clients;
 mod configs;
 mod disks;
 mod faults;
 mod ledger;
+mod lies;
 mod planted;
 mod readers;
+mod refusals;
+mod restores;
 mod run;
 mod verify;
 mod world;

@@ -3,7 +3,7 @@
 
 use super::run::Run;
 use super::world::{EARLIEST, FIRST, TIERED, TOPIC, World, delete_records_of};
-use super::{configs, failure, readers};
+use super::{absence, configs, failure, readers, refusals};
 use thalweg_base::Span;
 use thalweg_base::plant::plant;
 use thalweg_runtime::sim::DiskFaults;
@@ -20,6 +20,7 @@ fn random_runs_notice_planted_bugs() {
         "the last marker is deleted",
         "a failed upload is trimmed",
         "records are deleted without a marker",
+        "a leader lists once",
     ] {
         let _planted = plant(bug);
         let found = (0..10).find_map(|seed| failure(|| Run::new(seed).run()));
@@ -47,9 +48,13 @@ fn scripts_notice_planted_bugs() {
             records_are_deleted_before_tiering,
             "missing",
         ),
-        ("the lowest rank decides", offsets_are_reused, "abandoned"),
         (
-            "a new leader has the first generation",
+            "the lowest rank decides + unknown objects are outranked",
+            offsets_are_reused,
+            "abandoned",
+        ),
+        (
+            "a new leader has the first generation + unknown objects are outranked",
             offsets_are_reused,
             "abandoned",
         ),
@@ -84,19 +89,56 @@ fn scripts_notice_planted_bugs() {
             "lost",
         ),
     ];
-    let missed = scripts.into_iter().filter(|(bug, script, message)| {
+    assert_noticed(&scripts);
+}
+
+#[test]
+fn scripts_notice_an_absence_that_is_taken_for_proof() {
+    assert_noticed(&[
+        (
+            "every empty listing is believed",
+            absence::a_bucket_that_lacks_a_partition,
+            "hidden",
+        ),
+        (
+            "a marker confirms the listed start",
+            absence::a_start_that_is_inferred_wrongly,
+            "return",
+        ),
+        (
+            "any store may take a write",
+            absence::a_store_that_is_swapped_under_the_leader,
+            "lost",
+        ),
+        (
+            "unknown objects are outranked",
+            absence::a_log_that_has_lost_records_of_the_bucket,
+            "outranked",
+        ),
+        (
+            "one object's failure is the store's",
+            refusals::an_object_whose_reads_are_refused,
+            "stalled",
+        ),
+    ]);
+}
+
+/// Asserts that with each bug, its script fails with its message.
+fn assert_noticed(scripts: &[(&'static str, fn(), &str)]) {
+    let missed = scripts.iter().filter(|(bug, script, message)| {
         let _planted = plant(bug);
-        failure(script).is_none_or(|failure| !failure.contains(message))
+        failure(script).is_none_or(|failure| !failure.contains(*message))
     });
     assert_eq!(Vec::from_iter(missed.map(|it| it.0)), [""; 0]);
 }
 
 #[test]
 fn the_scripts_pass_without_a_bug() {
-    offsets_are_reused();
     a_deposed_leader_lists_late();
     power_fails_after_a_deletion();
     records_are_deleted_before_tiering();
+    let _planted = plant("unknown objects are outranked");
+    offsets_are_reused();
 }
 
 fn records_are_deleted_before_tiering() {
@@ -115,7 +157,8 @@ fn records_are_deleted_before_tiering() {
     );
 }
 
-/// All nodes return to a backup, and so to a leader epoch below that of the abandoned objects.
+/// All nodes return to a backup, and so to a leader epoch below that of the abandoned objects. Those
+/// must stay in the bucket, as a leader of 0.5.0 leaves them.
 fn offsets_are_reused() {
     let mut world = World::with_remote_records(30, 3, 10);
     let backup = Vec::from_iter((0..3).map(|node| world.cluster.snapshot_disks(node)));

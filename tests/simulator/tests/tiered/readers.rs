@@ -311,7 +311,7 @@ fn searches_that_trims_overtake_find_their_records() {
         ..DiskFaults::NONE
     };
     world.cluster.set_faults(0, 0, slow);
-    world.set_all_store_faults(|it| it.latency.1 = Span::seconds(6));
+    world.set_all_store_faults(|it| it.latency.1 = Span::seconds(2));
 
     world.alter(TOPIC, &TIERED);
 

@@ -32,6 +32,8 @@ pub struct Run {
     pub has_lost_copy: bool,
     /// The nodes that have another bucket, or none.
     pub misconfigured: Vec<usize>,
+    /// Whether the store hides objects, returns short listings, and is swapped.
+    pub store_lies: bool,
     events: Vec<String>,
     has_passed: bool,
 }
@@ -63,8 +65,10 @@ impl Run {
         world.create(transactions::TOPIC, transactions::PARTITIONS, &TIERED);
         let mut run = Self::of(world, retention, random);
         run.awaits_tiering = awaits_tiering;
+        run.store_lies = !run.random.one_in(3);
         for clients in &mut run.clients[..PARTITIONS as usize] {
             clients.ledger.is_being_tiered = awaits_tiering;
+            clients.ledger.may_infer_start = awaits_tiering;
         }
         run
     }
@@ -108,6 +112,7 @@ impl Run {
             awaits_tiering: false,
             has_lost_copy: false,
             misconfigured: Vec::new(),
+            store_lies: false,
             has_passed: false,
         }
     }

@@ -8,7 +8,11 @@ use simulator::cluster::transactions;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
 use thalweg_runtime::store::STORE_TIMEOUT;
+use thalweg_tier::Object;
 use thalweg_wire::ErrorCode;
+
+/// A hung request ends after a minute, and a leader then lists again within about as long.
+const TRUTH_NOTICED_WITHIN: Span = Span::seconds(130);
 
 impl Run {
     pub fn verify(&mut self) {
@@ -18,10 +22,15 @@ impl Run {
         }
         self.world
             .until("the cluster is healthy", World::is_healthy);
+        if self.clients.iter().any(|it| it.ledger.has_met_lies) {
+            self.world.cluster.advance(TRUTH_NOTICED_WITHIN);
+        }
         for clients in &mut self.clients {
+            clients.ledger.has_met_lies = false;
             verify_partition(&mut self.world, &mut clients.ledger, &mut self.random);
         }
         self.verify_transactions();
+        assert!(!self.world.reports("remote_conflict"), "a false conflict");
         let cluster = &mut self.world.cluster;
         self.has_lost_copy &= (0..cluster.nodes).any(|node| {
             cluster.metric_of(node, "thalweg_damaged_ranges") > 0 || cluster.shards(node).len() > 1
@@ -58,7 +67,16 @@ impl Run {
             world.until_moved(place);
             world.until("deleted objects disappear", |world| {
                 let start = world.offset(place, EARLIEST);
-                (world.data_objects(place).iter()).all(|it| it.1.end.0 > start)
+                // No marker proves the deletion of an object that outranks them all.
+                let markers = world
+                    .objects(place)
+                    .into_iter()
+                    .filter_map(|it| match it.1 {
+                        Object::Marker(marker) if marker.end.0 >= start => Some(marker.rank),
+                        _ => None,
+                    });
+                let rank = markers.max().unwrap_or_default();
+                (world.data_objects(place).iter()).all(|it| it.1.end.0 > start || it.1.rank > rank)
             });
             verify_partition(world, &mut clients.ledger, &mut self.random);
         }
@@ -108,10 +126,6 @@ impl Run {
                 bytes.reverse();
                 (world.bucket.objects()).extend((!is_deleted).then(|| (key, bytes.into())));
             }
-        }
-        // The bucket is not empty, which would look like a new partition's.
-        if world.objects(place).is_empty() {
-            return;
         }
         world.restart();
         let code = world.fetch(place, offset).error_code;

@@ -3,14 +3,17 @@
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 
+use super::lies::Hidden;
 use simulator::broker::configs::{self, SET, edit_of};
 use simulator::broker::{create_topic_request, fetch_of, name, produce_of};
 use simulator::clients::fetched::{self, Offsets, Record};
 use simulator::cluster::clients::assert_retriable;
 use simulator::cluster::{Cluster, TIMEOUT};
-use thalweg_base::{ByteCount, Span};
+use thalweg_base::{ByteCount, ReadingValue, ShardId, Span};
+use thalweg_runtime::Machine;
 use thalweg_runtime::sim::{Bucket, DiskFaults, SimStore, StoreFaults};
 use thalweg_tier::{DataObject, Object};
+use thalweg_wire::abandon::{Abandon, Abandoned};
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::fetch_response::PartitionData;
@@ -38,6 +41,9 @@ pub const FIRST: Place<'static> = (TOPIC, 0);
 pub struct World {
     pub cluster: Cluster,
     pub bucket: Bucket,
+    pub hidden: Hidden,
+    /// Whether the nodes start as after `thalweg cluster recover --restored`.
+    pub is_restored: bool,
     /// The size of each node's disks, if they are small.
     pub capacities: Vec<ByteCount>,
 }
@@ -91,6 +97,8 @@ impl World {
         let mut world = Self {
             cluster,
             bucket: Bucket::default(),
+            hidden: Hidden::new(),
+            is_restored: false,
             capacities: Vec::new(),
         };
         (0..shards.len()).for_each(|node| world.connect_store(node, Some(world.bucket.clone())));
@@ -143,6 +151,11 @@ impl World {
             }
         }
         self.cluster.boot_as(node, self.cluster.nodes > 1);
+        for shard in self.cluster.shards(node) {
+            if let Some(shard) = self.cluster.net.world(node).machine_mut(shard) {
+                shard.parts_mut().config.defaults.is_bucket_read_only = self.is_restored;
+            }
+        }
     }
 
     pub fn is_healthy(&mut self) -> bool {
@@ -272,12 +285,46 @@ impl World {
         response.topics[0].partitions[0].low_watermark
     }
 
+    /// Returns the error code of `thalweg tier abandon`, and the end of the records that it concerns.
+    #[track_caller]
+    pub fn try_abandon(&mut self, place: Place<'_>, abandon: Abandon) -> (i16, i64) {
+        let mut request = delete_records_of(place, 0);
+        request.topics[0].partitions[0] = abandon.to_partition(place.1);
+        let response = self.call_leader(place, (&request, 2), |it| {
+            it.topics[0].partitions[0].error_code
+        });
+        let result = &response.topics[0].partitions[0];
+        (result.error_code, result.low_watermark)
+    }
+
+    /// Gives up records, and returns their end.
+    #[track_caller]
+    pub fn abandon(&mut self, place: Place<'_>, what: Abandoned) -> i64 {
+        let is_dry_run = false;
+        let (code, end) = self.try_abandon(place, Abandon { what, is_dry_run });
+        assert_eq!(code, 0, "{place:?}");
+        end
+    }
+
+    pub fn delete_topic(&mut self, topic: &str) {
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![name(topic)])
+            .with_timeout_ms(30_000);
+        assert_eq!(self.cluster.call(0, &request, 5).responses[0].error_code, 0);
+    }
+
     /// Appends `count` batches with one record of 1,000 bytes each.
     #[track_caller]
     pub fn write(&mut self, place: Place<'_>, count: i64) {
+        self.write_at(place, count, Self::now_ms);
+    }
+
+    /// Like `write`, with the timestamps that `time` returns.
+    #[track_caller]
+    pub fn write_at(&mut self, place: Place<'_>, count: i64, time: impl Fn(&Self) -> i64) {
         for _ in 0..count {
             let value = padded(&format!("at {}", self.cluster.net.now().0), 1_000);
-            let batch = BatchBuilder::new().value(self.now_ms(), &value).build();
+            let batch = BatchBuilder::new().value(time(self), &value).build();
             let request = produce_of(place.0, place.1, -1, batch);
             let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
             assert_eq!(code(&self.call_leader(place, (&request, 9), code)), 0);
@@ -343,6 +390,22 @@ impl World {
             _ => None,
         });
         data.collect()
+    }
+
+    /// Returns whether a node reports the hold with this reason.
+    pub fn node_reports(&mut self, node: usize, reason: &str) -> bool {
+        let mut all = Vec::new();
+        let machine = self.cluster.net.world(node).machine(ShardId::ZERO);
+        machine.iter().for_each(|it| it.readings(&mut all));
+        all.iter().any(|it| {
+            it.metric.name == "thalweg_cleanup_held"
+                && format!("{:?}", it.label).contains(reason)
+                && matches!(it.value, ReadingValue::Whole(1))
+        })
+    }
+
+    pub fn reports(&mut self, reason: &str) -> bool {
+        (0..self.cluster.nodes).any(|node| self.node_reports(node, reason))
     }
 
     /// Returns the sum of a metric over the first shards of all nodes.

@@ -1,0 +1,246 @@
+//! Scripts in which the store lacks objects, is another one, or has records that the log lacks.
+
+use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, TIERED, TOPIC, World, delete_records_of};
+use thalweg_base::Span;
+use thalweg_runtime::sim::Bucket;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::abandon::{Abandon, Abandoned};
+
+const CORRUPT: i16 = ErrorCode::CorruptMessage.code();
+
+fn dry_run(world: &mut World, what: Abandoned) -> i64 {
+    let is_dry_run = true;
+    let (code, end) = world.try_abandon(FIRST, Abandon { what, is_dry_run });
+    assert_eq!(code, 0);
+    end
+}
+
+/// Reveals the hidden objects, and waits until a consumer gets all `count` records.
+fn until_returned(world: &mut World, count: usize) {
+    world.reveal();
+    world.until("the records return", |it| {
+        it.fetch(FIRST, 0).error_code == 0 && !it.reports("remote_missing")
+    });
+    assert_eq!(world.read(FIRST, 0).len(), count);
+}
+
+pub fn a_bucket_that_lacks_a_partition() {
+    let mut world = World::with_remote_records(40, 1, 100);
+    world.hide(|_| true);
+
+    world.restart();
+
+    assert_eq!(world.offset(FIRST, EARLIEST), 0, "records are hidden");
+    assert_eq!(world.fetch(FIRST, 0).error_code, CORRUPT);
+    world.until("it is reported", |it| it.reports("remote_missing"));
+    world.write(FIRST, 50);
+    world.until_moved(FIRST);
+    until_returned(&mut world, 150);
+    world.restart();
+    assert_eq!(world.read(FIRST, 0).len(), 150);
+}
+
+#[test]
+fn absent_objects_are_reported_and_return_without_a_restart() {
+    a_bucket_that_lacks_a_partition();
+}
+
+/// The topic is tiered after its creation, so an empty listing is what a new partition has.
+pub fn a_start_that_is_inferred_wrongly() {
+    let mut world = World::start(41, 1);
+    world.create(TOPIC, 1, &TIERED[1..]);
+    world.write(FIRST, 100);
+    world.alter(TOPIC, &TIERED);
+    world.until_moved(FIRST);
+    world.hide(|_| true);
+    world.restart();
+    assert_eq!(world.offset(FIRST, EARLIEST), 100);
+
+    world.delete_records(FIRST, 10);
+    world.reveal();
+
+    world.until("the records return", |it| it.offset(FIRST, EARLIEST) < 100);
+    world.restart();
+    world.cluster.advance(Span::seconds(15));
+    assert_eq!(world.offset(FIRST, EARLIEST), 10);
+    assert_eq!(world.read(FIRST, 10).len(), 90);
+}
+
+#[test]
+fn an_inferred_start_deletes_and_outranks_nothing() {
+    a_start_that_is_inferred_wrongly();
+}
+
+#[test]
+fn listings_that_are_always_empty_count_as_an_outage() {
+    let mut world = World::start(42, 1);
+    world.create(TOPIC, 1, &TIERED[1..]);
+    world.write(FIRST, 50);
+    world.alter(TOPIC, &TIERED);
+    world.until_moved(FIRST);
+    world.set_all_store_faults(|it| it.page_objects = 0);
+
+    world.restart();
+
+    world.until("it is reported", |it| it.reports("remote_store"));
+    assert_eq!(world.fetch(FIRST, 50).log_start_offset, -1);
+    world.set_all_store_faults(|_| {});
+    assert_eq!(world.offset(FIRST, EARLIEST), 0);
+    assert_eq!(world.read(FIRST, 0).len(), 50);
+}
+
+#[test]
+fn an_object_that_returns_is_noticed_without_a_reader() {
+    let mut world = World::with_remote_records(43, 1, 100);
+    let (key, _) = world.data_objects(FIRST).remove(0);
+    world.hide(|it| it == key);
+    assert_eq!(world.fetch(FIRST, 0).error_code, CORRUPT);
+    world.until("it is reported", |it| it.reports("remote_missing"));
+
+    world.reveal();
+
+    world.until("it is not reported", |it| !it.reports("remote_missing"));
+    assert_eq!(world.read(FIRST, 0).len(), 100);
+}
+
+#[test]
+fn missing_records_do_not_expire_with_older_timestamps_after_them() {
+    let mut world = World::with_remote_records(44, 1, 30);
+    world.hide(|_| true);
+    world.restart();
+    world.write_at(FIRST, 30, |_| 1);
+    world.until_moved(FIRST);
+
+    world.alter(TOPIC, &[("retention.ms", "600000")]);
+    world.cluster.advance(Span::seconds(60));
+
+    until_returned(&mut world, 60);
+}
+
+#[test]
+fn missing_records_expire_once_they_were_missing_for_their_retention() {
+    let mut world = World::with_remote_records(45, 1, 30);
+    world.hide(|_| true);
+    world.restart();
+    world.write(FIRST, 30);
+    world.until_moved(FIRST);
+
+    world.alter(TOPIC, &[("retention.ms", "60000")]);
+
+    world.until("all expire", |it| it.offset(FIRST, EARLIEST) == 60);
+}
+
+#[test]
+fn an_operator_gives_up_a_lost_bucket() {
+    let mut world = World::with_remote_records(12, 1, 50);
+    world.hide(|_| true);
+    (world.bucket.objects().values_mut()).for_each(|it| *it = "any text".into());
+    world.restart();
+    world.write(FIRST, 5);
+    world.until_moved(FIRST);
+    assert_eq!(dry_run(&mut world, Abandoned::Missing), 50);
+    assert_eq!(world.offset(FIRST, EARLIEST), 0);
+
+    assert_eq!(world.abandon(FIRST, Abandoned::Missing), 50);
+
+    world.restart();
+    assert_eq!(world.offset(FIRST, EARLIEST), 50);
+    assert_eq!(world.read(FIRST, 50).len(), 5);
+    assert_eq!(dry_run(&mut world, Abandoned::Missing), 0);
+}
+
+pub fn a_store_that_is_swapped_under_the_leader() {
+    let mut world = World::with_remote_records(46, 1, 50);
+    let (own, other) = (world.bucket.clone(), Bucket::default());
+    world.swap_store(0, &other);
+
+    world.write(FIRST, 200);
+    let request = delete_records_of(FIRST, 10).with_timeout_ms(3_000);
+    let deleted = world.cluster.call(0, &request, 2).topics.remove(0);
+    world.until("it is reported", |it| it.reports("remote_store"));
+    let strays = other.objects().len();
+    world.cluster.advance(Span::seconds(60));
+
+    assert_eq!(world.offset(FIRST, EARLIEST_LOCAL), 50, "records are lost");
+    assert_ne!(deleted.partitions[0].error_code, 0);
+    assert_eq!(other.objects().len(), strays);
+    world.swap_store(0, &own);
+    world.until_moved(FIRST);
+    assert_eq!(world.read(FIRST, 0).len(), 250);
+}
+
+#[test]
+fn nothing_is_trimmed_or_acknowledged_that_another_store_has_taken() {
+    a_store_that_is_swapped_under_the_leader();
+}
+
+#[test]
+fn a_declared_restore_leaves_the_bucket_to_its_original() {
+    let mut world = World::with_remote_records(47, 3, 50);
+    let backup = world.copy_disks();
+
+    world.try_restore(backup);
+
+    assert_eq!(world.read(FIRST, 0).len(), 50);
+}
+
+/// The log has passed the end of the abandoned objects before it first lists them, and its batches
+/// have their boundaries, sizes and timestamps.
+pub fn a_log_that_has_lost_records_of_the_bucket() {
+    let mut world = World::with_remote_records(48, 1, 10);
+    let (backup, time) = (world.copy_disks(), world.now_ms());
+    world.write_at(FIRST, 80, |_| time);
+    world.until_moved(FIRST);
+    world.set_all_store_faults(|it| it.refused = 1);
+    world.exchange_disks(backup);
+    world.settle();
+    world.write_at(FIRST, 100, |_| time);
+    let expected = world.read(FIRST, 10);
+    let objects = world.bucket.objects().clone();
+
+    world.set_all_store_faults(|_| {});
+    world.cluster.advance(Span::seconds(30));
+    world.restart();
+    world.cluster.advance(Span::seconds(30));
+
+    assert!(*world.bucket.objects() == objects, "objects are outranked");
+    assert!(world.reports("remote_conflict"));
+    assert_eq!(dry_run(&mut world, Abandoned::Conflicting), 90);
+    assert_eq!(world.abandon(FIRST, Abandoned::Conflicting), 90);
+    let objects = world.data_objects(FIRST);
+    assert!((objects.iter()).all(|it| it.1.end.0 <= 10 || it.1.rank.generation > 1));
+    world.until_moved(FIRST);
+    world.restart();
+    let values = |records: Vec<simulator::clients::fetched::Record>| {
+        Vec::from_iter(records.into_iter().map(|it| it.value))
+    };
+    assert_eq!(values(world.read(FIRST, 10)), values(expected));
+    assert_eq!(world.read(FIRST, 0).len(), 110);
+}
+
+#[test]
+fn objects_that_the_log_lacks_stay_until_an_operator_abandons_them() {
+    a_log_that_has_lost_records_of_the_bucket();
+}
+
+#[test]
+fn objects_that_were_stored_but_not_trimmed_are_no_conflict() {
+    let mut world = World::start(49, 1);
+    world.create(TOPIC, 1, &TIERED[..2]);
+    world.write(FIRST, 100);
+    world.until("the identity is known", |it| {
+        it.cluster.metadata(0).unwrap().tiers().identity.is_some()
+    });
+    world.write(FIRST, 1);
+    let untrimmed = world.copy_disks();
+    world.alter(TOPIC, &TIERED);
+    world.until_moved(FIRST);
+    world.exchange_disks(untrimmed);
+    world.settle();
+
+    assert_eq!(dry_run(&mut world, Abandoned::Conflicting), 0);
+    world.alter(TOPIC, &TIERED);
+
+    world.until_moved(FIRST);
+    assert_eq!(world.read(FIRST, 0).len(), 101);
+}
