@@ -122,7 +122,7 @@ impl Default for TopicConfig {
             max_compaction_lag_ms: i64::MAX,
             segment_ms: 604_800_000,
             segment_bytes: 1 << 30,
-            checks_compressed: false,
+            checks_compressed: true,
             compression: None,
             gzip_level: -1,
             zstd_level: 3,

@@ -245,14 +245,13 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
              must fit max.message.bytes before and after that, and 64 MiB when decompressed, or \
              less on a broker with little memory.",
         ),
-    key("compression.validation.enable", Boolean, "false")
+    key("compression.validation.enable", Boolean, "true")
         .broker_name("compression.validation.enable")
         .doc(
             "Decompress every batch and check its records before it is acknowledged, as Kafka \
-             does. Otherwise that happens only in compacted topics, on conversion, and with \
-             message.timestamp.before.max.ms. Retention and lookups by time trust the maximum \
-             timestamp of an unchecked batch if it is at most a minute old, so a client that sets \
-             it wrongly can make records expire or be skipped up to a minute early.",
+             does. With false, that happens only in compacted topics, on conversion, and with \
+             message.timestamp.before.max.ms. One faulty producer can then block all consumers, \
+             or make records expire or be skipped up to a minute early.",
         ),
     key("compression.zstd.level", Int, "3")
         .bounds(Between(-131_072, 22))
