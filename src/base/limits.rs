@@ -518,13 +518,16 @@ pub const PARTITIONS_PER_NODE_MAX: u32 = 1_000_000;
 /// Batches that are remembered per producer and partition, to recognise a retry (Kafka: 5).
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 
-/// Maximum producer states per partition. The least recently active producer is evicted first.
-pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
+/// With more producer states in a partition, those that have stopped retrying are evicted.
+pub const PRODUCERS_PER_PARTITION: usize = 10_000;
 
-/// With more than a million producers in one shard, 144 bytes each, a partition that gets a new one
-/// keeps at most 64.
+/// A partition with this many producer states refuses new producers. A checkpoint stores them all
+/// in one journal entry, of 3.5 to 14 MB.
+pub const PRODUCERS_PER_PARTITION_MAX: usize = 100_000;
+
+/// With more than a million producer states in one shard, 152 bytes each, those that have stopped
+/// retrying are evicted.
 pub const PRODUCERS_PER_SHARD: usize = 1_000_000;
-pub const PRODUCERS_PER_PARTITION_MIN: usize = 64;
 
 /// How often a shard applies retention and expires producer state.
 pub const TICK_WAIT: Span = Span::seconds(5);

@@ -71,8 +71,6 @@ limits! {
     ShardMovePartitions,
     /// The sizes of the reads and of the last round of a move between shards.
     ShardMoveReads,
-    /// The producers that a partition remembers.
-    Producers,
     /// The refused batches that a shard remembers.
     Refusals,
     /// The damaged ranges that a shard keeps track of.
@@ -83,7 +81,7 @@ const _: () = assert!(Limit::ALL.len() <= u32::BITS as usize);
 
 impl Limit {
     /// The tables that forget an entry which is still needed when they overflow.
-    pub const TABLES: [Self; 3] = [Self::Producers, Self::Refusals, Self::DamagedRanges];
+    pub const TABLES: [Self; 2] = [Self::Refusals, Self::DamagedRanges];
 
     const fn bit(self) -> u32 {
         1 << self as u32

@@ -56,7 +56,7 @@ pub enum LogError {
     /// An earlier batch of the producer is not in the log, and may have been refused with a
     /// retriable error (NOT_LEADER_OR_FOLLOWER). The producer resends its batches in order.
     EarlierBatchMissing,
-    /// The shard has no memory for the state of a further producer (POLICY_VIOLATION).
+    /// The shard or the partition can keep the state of no further producer (POLICY_VIOLATION).
     TooManyProducers,
     /// The shard has no memory for further aborted transactions of this partition
     /// (POLICY_VIOLATION).

@@ -304,12 +304,10 @@ impl Partition {
                 if let Some(transactions) = &mut self.transactions {
                     transactions.end(claim.id, base, commits);
                 }
-                self.producers.on_marker(claim, coordinator_epoch, at);
-                return self.producers.enforce_limit(self.transactions.as_deref());
+                return self.producers.on_marker(claim, coordinator_epoch, at);
             }
         }
         self.producers.note(claim, base, metadata.append_time, at);
-        self.producers.enforce_limit(self.transactions.as_deref());
     }
 
     /// Raises the high watermark to `end`, up to which records are as durable as the topic

@@ -228,6 +228,11 @@ impl Partitions {
         self.producer_count.refused_from = count;
     }
 
+    /// Refuses new producers in a partition whose state would not fit into a journal segment.
+    pub fn fit_producers_into(&mut self, segment: ByteCount) {
+        self.producer_count.fit_into(segment);
+    }
+
     /// Refuses new transactions in the partitions with most aborted ones, as all near `count`.
     pub fn limit_aborted_transactions(&mut self, count: usize) {
         self.aborted_count.limit = Some(count);

@@ -11,8 +11,7 @@ use super::error::LogError;
 use super::offset::Offset;
 use super::producer_expiry::LastWrite;
 use super::transactions::Transactions;
-use thalweg_base::limits::{PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX};
-use thalweg_base::scale::Limit;
+use thalweg_base::limits::PRODUCER_BATCHES_KEPT;
 use thalweg_base::{Span, Ticks, WallMs, is_planted};
 use thalweg_wire::batch::Marker;
 
@@ -74,6 +73,8 @@ pub(super) struct Producer {
     /// The two halves of a `LastWrite`, which would take eight more bytes in one field.
     write_kind: WriteKind,
     write_time: u64,
+    /// Whether the last batch was copied from a log, with a timestamp too old for a retry.
+    pub looks_idle: bool,
 }
 
 /// The variant of a `LastWrite`.
@@ -176,6 +177,11 @@ impl Producers {
     pub fn has_batch_in(&self, id: i64, epoch: i16) -> bool {
         let producer = self.find(id).map(|index| &self.list[index]);
         producer.is_ok_and(|it| it.epoch == epoch && it.last().is_some())
+    }
+
+    /// Returns whether any batch of the producer is cached.
+    pub fn has_batch_of(&self, id: i64) -> bool {
+        self.find(id).is_ok_and(|index| self.list[index].kept > 0)
     }
 
     /// Returns the cached batch that `claim` duplicates, if any.
@@ -292,13 +298,10 @@ impl Producers {
         }
     }
 
-    /// Evicts producers if the partition has too many. Call it after `note` and `on_marker`.
-    #[inline]
-    pub fn enforce_limit(&mut self, transactions: Option<&Transactions>) {
-        let max = Limit::Producers.scaled(PRODUCERS_PER_PARTITION_MAX, 6);
-        if self.list.len() > max {
-            Limit::Producers.note_overflow();
-            self.evict_oldest(max, transactions);
+    /// Sets `Producer::looks_idle`, until the producer's next batch.
+    pub fn mark_idle(&mut self, id: i64) {
+        if let Ok(index) = self.find(id) {
+            self.list[index].looks_idle = true;
         }
     }
 
@@ -314,6 +317,7 @@ impl Producers {
             producer.kept = 0;
         }
         producer.set_last_write(at);
+        producer.looks_idle = false;
         producer
     }
 
@@ -403,23 +407,22 @@ impl Producers {
         index
     }
 
-    /// Evicts the producers with the oldest last offsets, down to 15/16 of `max`.
-    ///
-    /// Using offsets rather than time makes recovery evict the same ones. Evicting many at once
-    /// avoids a scan per batch for a client that always uses a new id. Producers known only from a
-    /// transaction marker are all evicted, and those with an open transaction never.
+    /// Evicts the producers that `may_go`, except for the `kept` with the newest last offsets.
+    /// Those known only from a transaction marker count as the oldest, and those with an open
+    /// transaction are never evicted.
     #[cold]
-    pub fn evict_oldest(&mut self, max: usize, transactions: Option<&Transactions>) {
-        let surplus = self.list.len() - max;
-        let count = surplus + max / 16;
+    pub fn evict_oldest(
+        &mut self,
+        kept: usize,
+        transactions: Option<&Transactions>,
+        may_go: impl Fn(&Producer) -> bool,
+    ) {
+        let Some(count) = self.list.len().checked_sub(kept + 1) else {
+            return;
+        };
         let mut last: Vec<Offset> = self.list.iter().map(Producer::last_offset).collect();
-        let (_, bound, _) = last.select_nth_unstable(count);
-        let bound = *bound;
-        self.evict_unless(transactions, |producer| {
-            producer
-                .last()
-                .is_some_and(|last| last.base_offset >= bound)
-        });
+        let (_, &mut bound, _) = last.select_nth_unstable(count);
+        self.evict_unless(transactions, |it| it.last_offset() > bound || !may_go(it));
     }
 }
 
@@ -433,6 +436,7 @@ impl Producer {
             batches: [CachedBatch::default(); PRODUCER_BATCHES_KEPT],
             write_kind: WriteKind::Unknown,
             write_time: 0,
+            looks_idle: false,
         }
     }
 }
@@ -453,7 +457,7 @@ impl fmt::Debug for Producer {
     }
 }
 
-const _: () = assert!(size_of::<Producer>() <= 144);
+const _: () = assert!(size_of::<Producer>() <= 152);
 
 #[cfg(test)]
 mod tests;

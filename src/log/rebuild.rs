@@ -89,9 +89,11 @@ impl Partitions {
         let Some(state) = self.damage.rebuilds.get_mut(&stream) else {
             return;
         };
+        let at = LastWrite::Unknown(self.started);
+        let started = self.producer_clock.wall_time(at);
         for head in rows.iter().map(|row| &row.head) {
             if (head.first..head.end()).contains(&state.end.into()) {
-                state.apply_entry(head, LastWrite::Unknown(self.started));
+                self.producer_count.copy(state, head, at, started);
             }
         }
     }

@@ -280,7 +280,7 @@ impl Partitions {
         })?;
         let partition = partition_at(&mut self.slots, slot);
         let producers = partition.producers.len();
-        partition.apply_entry(&head, LastWrite::Unsaved(now.ticks));
+        (self.producer_count).copy(partition, &head, LastWrite::Unsaved(now.ticks), now.wall);
         self.producer_count.appended(producers, partition);
         let end = partition.end;
         if let Some(set) = partition.set() {

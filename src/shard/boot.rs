@@ -203,6 +203,7 @@ fn new_partitions(config: &ShardConfig, now: Now) -> Partitions {
     let producers = config.defaults.memory.producers;
     partitions.limit_producers((producers / 2).min(PRODUCERS_PER_SHARD));
     partitions.refuse_producers_from(producers);
+    partitions.fit_producers_into(config.journal.segment_bytes);
     partitions.limit_aborted_transactions(config.defaults.memory.aborted_transactions);
     if config.cluster.is_some() {
         partitions.track_damage();

@@ -12,7 +12,7 @@ use crate::pending::Pending;
 use crate::producer_expiry::LastWrite;
 use crate::replicated::{head_of, pending};
 use crate::transactions::{Open, producer_id};
-use thalweg_base::limits::{LOST_GROUP_INDEXES, PRODUCERS_PER_PARTITION_MAX};
+use thalweg_base::limits::{LOST_GROUP_INDEXES, PRODUCERS_PER_PARTITION};
 use thalweg_base::{Now, is_planted};
 use thalweg_journal::{Entry, EntryHead, Journal, JournalError, StreamId};
 use thalweg_wire::batch::{BATCH_HEAD_BYTES, BatchHeader, Marker, patched_head};
@@ -144,7 +144,7 @@ impl Partitions {
             if self.aborted_count.is_too_many(aborted, self.slot_of.len()) {
                 return Err(LogError::TooManyAbortedTransactions);
             }
-            if partition.open_transactions().len() >= PRODUCERS_PER_PARTITION_MAX {
+            if partition.open_transactions().len() >= PRODUCERS_PER_PARTITION {
                 return Err(MirrorError::TooManyTransactions.into());
             }
         }

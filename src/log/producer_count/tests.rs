@@ -1,8 +1,11 @@
 use super::*;
+use crate::admit::encode_note;
 use crate::error::LogError;
+use crate::offset::{LeaderEpoch, Offset};
+use crate::producers::ProducerBatch;
 use crate::retention_clock::RetentionTime;
-use crate::test_world::{P, World, produced, transactional};
-use thalweg_base::WallMs;
+use crate::test_world::{P, World, marker, produced, transactional};
+use thalweg_base::Ticks;
 
 /// The producer with an open transaction, and with the oldest offset.
 const IN_TRANSACTION: i64 = 1_000;
@@ -72,18 +75,82 @@ fn below_the_memory_limit_idle_producers_stay_until_they_expire() {
 }
 
 #[test]
-fn the_fixed_limit_evicts_and_counts_the_oldest_producers_without_an_open_transaction() {
+fn beyond_the_fixed_limits_a_retry_is_recognised_until_its_producer_is_idle() {
+    let claim = |id| ProducerBatch {
+        id,
+        epoch: 0,
+        base_sequence: 0,
+        count: 1,
+    };
+    let many = PRODUCERS_PER_PARTITION as i64 + 500;
+    for (others, producers) in [(0, many), (PRODUCERS_PER_SHARD, 200)] {
+        let mut world = World::with(&[]);
+        let partition = world.partitions.found_at_recovery(P);
+        let mut count = ProducerCount {
+            total: others,
+            ..ProducerCount::default()
+        };
+        for id in 0..producers {
+            let at = LastWrite::Unsaved(Ticks(0));
+            partition.producers.note(&claim(id), Offset(id), -1, at);
+            count.appended(id as usize, partition);
+        }
+        let day = Span::seconds(86_400);
+
+        count.expire(partition, |_| Span::seconds(3_599), day);
+
+        assert!(partition.producers.find_duplicate(&claim(0)).is_some());
+        count.expire(partition, |_| RETRY_SPAN, day);
+        assert_eq!((partition.producers.len(), count.total), (0, others));
+    }
+}
+
+#[test]
+fn a_full_partition_refuses_new_producers_and_markers_evict_none_that_has_written() {
     let mut world = World::with(&[]);
-    world.partitions.producer_count.total = PRODUCERS_PER_SHARD;
-    let count = PRODUCERS_PER_PARTITION_MIN;
+    world.partitions.producer_count.partition_max = 16;
+    let mut world = with_producers(world, 15);
 
-    let world = with_producers(world, count as i64);
+    for id in 2_000..2_100 {
+        world.append(&marker(id, true, 5)).expect("appended");
+    }
 
-    assert!(is_known(&world, IN_TRANSACTION) && !is_known(&world, 0));
-    assert!(is_known(&world, count as i64 - 1));
-    let (kept, counted) = (world.facts(P).producers, world.partitions.producer_count);
-    assert_eq!(counted.total, PRODUCERS_PER_SHARD + kept);
-    assert_eq!(counted.evicted.oldest, (count + 1 - kept) as u64);
+    for new in [produced(15, 0), transactional(2_099, 5)] {
+        assert_eq!(world.append(&new).err(), Some(LogError::TooManyProducers));
+    }
+    assert!((0..15).all(|id| is_known(&world, id)));
+    let kept = world.facts(P).producers;
+    assert!(kept <= 18, "{kept}");
+    assert_eq!(world.partitions.producer_count.total, kept);
+    world.append(&produced(0, 3)).expect("it is known");
+}
+
+#[test]
+fn a_copy_evicts_only_producers_with_old_timestamps_and_only_beyond_a_fixed_limit() {
+    const NOW: WallMs = WallMs(10 * RETRY_MS as i64);
+    let mut world = World::with(&[]);
+    let partition = world.partitions.found_at_recovery(P);
+    let (mut count, total) = (ProducerCount::default(), 2 * PRODUCERS_PER_PARTITION as i64);
+    let mut header = produced(0, 0).header;
+
+    for id in 0..total {
+        header.producer_id = id;
+        let head = EntryHead {
+            stream: P,
+            first: Offset(3 * id).into(),
+            term: LeaderEpoch(0).into(),
+            count: 3,
+            length: 100,
+            time_max: if id == 7 { NOW.0 - 1_000 } else { 5 },
+            note: encode_note(&header, None),
+        };
+        count.copy(partition, &head, LastWrite::Unsaved(Ticks(0)), NOW);
+    }
+
+    let is_kept = |id| partition.producers.has_batch_of(id);
+    assert!(is_kept(7) && !is_kept(8));
+    assert!((total / 2..total).all(is_kept));
+    assert!(partition.producers.len() <= PRODUCERS_PER_PARTITION / 16 * 17);
 }
 
 #[test]

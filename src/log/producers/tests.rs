@@ -155,41 +155,41 @@ fn expired_producers_are_removed_and_their_memory_is_freed() {
 }
 
 #[test]
-fn above_the_limit_producers_with_the_oldest_offsets_are_evicted() {
+fn producers_are_evicted_in_the_order_of_their_offsets() {
     let mut producers = Producers::default();
-    for n in 0..=PRODUCERS_PER_PARTITION_MAX as i64 {
+    for n in 0..10 {
         // Ids fall while offsets rise: it is the offset that counts.
         let claim = ProducerBatch {
             id: 1_000_000 - n,
             ..claim(0, 0, 1)
         };
         producers.note(&claim, Offset(n), -1, LastWrite::Unsaved(NOW));
-        producers.enforce_limit(None);
     }
 
-    assert!(producers.len() < PRODUCERS_PER_PARTITION_MAX);
-    let known = |id| producers.find(id).is_ok();
-    assert!(!known(1_000_000));
-    assert!(known(1_000_000 - PRODUCERS_PER_PARTITION_MAX as i64));
+    producers.evict_oldest(2, None, |it| it.id != 1_000_000);
+
+    let left = Vec::from_iter(producers.iter().map(|it| 1_000_000 - it.id));
+    assert_eq!(left, [9, 8, 0]);
 }
 
 /// A coordinator also ends transactions in partitions to which nothing was written.
 #[test]
-fn producers_that_only_ended_transactions_are_bounded_too_and_are_forgotten_first() {
+fn producers_that_only_ended_transactions_are_evicted_first() {
     let mut producers = Producers::default();
     let writer = ProducerBatch {
         id: -1,
         ..claim(0, 0, 1)
     };
     producers.note(&writer, Offset(0), -1, LastWrite::Unsaved(NOW));
-    for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 {
+    for id in 0..10 {
         let ended = ProducerBatch {
             id,
             ..claim(0, -1, 1)
         };
         producers.on_marker(&ended, 1, LastWrite::Unsaved(NOW));
-        producers.enforce_limit(None);
     }
+
+    producers.evict_oldest(5, None, |_| true);
 
     let left: Vec<i64> = producers.iter().map(|producer| producer.id).collect();
     assert_eq!(left, [writer.id]);

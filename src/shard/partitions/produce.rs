@@ -27,7 +27,7 @@ const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 /// The capacity up to which the list of a request is kept for the next.
 const SPARE_PARTS_MAX: usize = 256;
 
-/// The least time between two warnings about evicted producers.
+/// The least time between two log messages about evicted producers.
 const EVICTION_LOG_INTERVAL: Span = Span::seconds(600);
 
 /// The shard and connection that a request came from; no connection means an internal write.
@@ -227,8 +227,9 @@ impl ReplicaManager {
                 refused @ Err(LogError::TooManyProducers) => {
                     self.fault_monitor.refused_at = Some(now.ticks);
                     thalweg_base::warn!(
-                        "a new idempotent producer is refused, because the memory for producers is \
-                         used up: reuse producers, or restart the broker with a higher memory limit"
+                        "a new idempotent producer is refused, because those of the last hour use \
+                         up the memory for producers, or their partition's limit: reuse producers, \
+                         or restart the broker with a higher memory limit"
                     );
                     return refused;
                 }
@@ -411,7 +412,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Warns of the producers that were evicted since the last warning.
+    /// Logs the producers that were evicted since the last message.
     pub fn log_evicted_producers(&mut self, now: Ticks) {
         let (evicted, (logged, due)) = (self.partitions.evicted_producers(), self.logged_evictions);
         if evicted == logged || now < due {
@@ -419,18 +420,17 @@ impl ReplicaManager {
         }
         self.logged_evictions = (evicted, now + EVICTION_LOG_INTERVAL);
         if evicted.idle > logged.idle {
-            thalweg_base::warn!(
+            thalweg_base::info!(
                 count = evicted.idle - logged.idle,
-                "the memory for producers is used up, so partitions have evicted producers that \
-                 had not written for an hour, and would append their retries again: reuse \
-                 producers, or restart the broker with a higher memory limit"
+                "there are many producers, so partitions have evicted those that had not written \
+                 for an hour, and have stopped retrying"
             );
         }
         if evicted.oldest > logged.oldest {
             thalweg_base::warn!(
                 count = evicted.oldest - logged.oldest,
-                "partitions with too many producers have evicted their oldest ones, and would \
-                 append their retries again: reuse producers, or lower producer.id.expiration.ms"
+                "partitions with more producers than a leader accepts have evicted their oldest \
+                 ones: reuse producers and transactional ids"
             );
         }
     }

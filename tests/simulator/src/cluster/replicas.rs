@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::Cluster;
 use crate::broker::values_in;
-use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Now, ShardId};
 use thalweg_cluster::{Metadata, PartitionLocation};
 use thalweg_journal::{EntryHead, Index, Journal, Slice, Snapshots, StreamId};
@@ -196,8 +195,6 @@ impl Cluster {
             let [first, other] = nodes.map(|node| self.stable_end(node, place));
             return assert_eq!(first, other, "other transaction state: {which}");
         }
-        // Which producers a full table evicts also depends on truncated and compacted batches.
-        let has_evicted = Limit::Producers.has_overflowed();
         if partition.is_compacted {
             assert_eq!(first.newest(), other.newest(), "other records: {which}");
         } else {
@@ -207,7 +204,7 @@ impl Cluster {
             }
             let [first, other] = nodes.map(|node| ParsedSnapshot::of(&self.snapshot(node, place)));
             assert!(
-                has_evicted || first.agrees_with(&other),
+                first.agrees_with(&other),
                 "other producer state or epochs: {which}\n{first:?}\n{other:?}"
             );
         }
@@ -216,7 +213,7 @@ impl Cluster {
         let [first, other] = histories;
         assert_eq!(first, other, "other offsets or epochs: {which}");
         let running = self.producers(nodes[1], place);
-        for stored in stored.into_iter().filter(|_| !has_evicted) {
+        for stored in stored {
             let found = Some(&stored.producers);
             assert_eq!(
                 running.as_ref(),

@@ -426,7 +426,6 @@ fn check_order(sim: &mut Sim, consumer: &Consumer) {
     });
     for (disorder, first, second) in order::violations(placed) {
         let check = match disorder {
-            Disorder::Duplicate if may_be_evicted(sim, log.range(first..second)) => continue,
             Disorder::Duplicate => "a record is written twice",
             Disorder::ProducerOrder => "records are out of order",
             Disorder::RealTimeOrder => "a record precedes one that was acknowledged before",
@@ -480,13 +479,4 @@ fn check_nothing_is_lost(sim: &mut Sim, read: &BTreeSet<RecordId>) {
         );
         sim.violate("an acknowledged record is lost", detail);
     }
-}
-
-/// Returns true if these records can have more producer ids than a small table holds. The first
-/// one's producer is then evicted, and its retry appended again. A transaction may have a new id.
-fn may_be_evicted<'a>(sim: &Sim, records: impl Iterator<Item = (&'a i64, &'a RecordId)>) -> bool {
-    const PRODUCERS_MAX: usize = 6;
-    let records = records.map(|(_, id)| &sim.ledger.records[*id]);
-    let producers = BTreeSet::from_iter(records.map(|it| (it.producer, it.transaction)));
-    Limit::Producers.has_overflowed() && producers.len() > PRODUCERS_MAX
 }

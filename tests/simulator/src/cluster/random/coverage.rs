@@ -9,8 +9,7 @@ use thalweg_runtime::sim::Tally;
 pub const SEEDS_MIN: u64 = 500;
 
 /// The tables of `Limit::TABLES`, each with the event of a run in which it has overflowed.
-pub const OVERFLOWS: [(Limit, &str); 3] = [
-    (Limit::Producers, "overflow: producers"),
+pub const OVERFLOWS: [(Limit, &str); 2] = [
     (Limit::Refusals, "overflow: refused batches"),
     (Limit::DamagedRanges, "overflow: damaged ranges"),
 ];

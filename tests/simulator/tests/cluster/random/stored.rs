@@ -117,7 +117,7 @@ fn transactional_producers_outlive_the_epochs_of_their_producer_ids() {
 }
 
 #[test]
-fn a_few_runs_overflow_the_tables_of_producers_refusals_and_damaged_ranges() {
+fn a_few_runs_overflow_the_tables_of_refusals_and_damaged_ranges() {
     let outline = three_nodes(&[]).losing(DiskLoss::RecordBits);
     let events = OVERFLOWS.map(|(_, event)| event);
     check_reached(&outline.with_small(&Limit::TABLES), &events);
