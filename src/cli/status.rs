@@ -9,7 +9,7 @@ use serde_json::json;
 use super::arguments::{Broker, Output};
 use super::{Failure, print_line};
 use thalweg_client::admin::status::Status;
-use thalweg_client::{Connector, Retry};
+use thalweg_client::{Connector, Retry, explain_wait, is_worth_waiting};
 use thalweg_server::values::duration::parse_duration;
 
 pub use thalweg_client::admin::status::quorum;
@@ -41,8 +41,8 @@ pub fn run(flags: &HealthFlags, broker: &Broker, connector: &Connector) -> Resul
     let attempt = || query().map(|it| it.most_critical_view(connector));
     let retry = Retry::within(flags.wait.unwrap_or_default());
     let result = retry.run(attempt, |result| match result {
-        Ok(status) => status.verdict().is_err(),
-        Err(failure) => failure.is_retriable(),
+        Ok(status) => (status.verdict().inspect_err(|it| explain_wait(&it.message))).is_err(),
+        Err(failure) => is_worth_waiting(failure),
     });
     print(broker, connector, result)?.verdict().map(|()| 0)
 }
