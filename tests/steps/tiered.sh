@@ -2,6 +2,7 @@
 # Tiered storage with real processes and real object stores, all on the loopback interface.
 
 step tiered_commands   default  40 shared python3 "tiering's settings and threads; the stored objects are listed and restored"
+step tiered_recovery   ci       90 shared python3 'restores, a replaced disk and an incomplete bucket lose no remote record'
 step tiered_faults     ci      150 alone  python 'three nodes and MinIO are killed under load, and lose nothing'
 step tiered_memory     ci       60 alone  root,python 'forty consumers read from MinIO through a broker in 256 MiB'
 step tiered_upgrade    ci       60 last   python3 'tiering waits for the upgrade of all nodes, and the last release then refuses them'
@@ -12,6 +13,8 @@ MINIO=$CACHE/minio-2025.01.20
 AZURITE=$CACHE/azurite-3.37.0
 
 step_tiered_commands() { try_tiered python3 commands; }
+
+step_tiered_recovery() { try_tiered python3 recovery; }
 
 step_tiered_faults() {
     install_minio && try_tiered "$CACHE/venv/bin/python" faults "$MINIO/bin/minio"

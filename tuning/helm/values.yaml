@@ -91,9 +91,11 @@ tieredStorage:
   options: {}
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and
   # AWS_SECRET_ACCESS_KEY. A broker reads it when it starts. For the cloud's workload identity,
-  # leave this empty, and set serviceAccount.create and serviceAccount.annotations.
+  # leave this empty, and set serviceAccount.create and serviceAccount.annotations. Azure's also
+  # needs `azure.workload.identity/use: "true"` in podLabels.
   secret: ""
-  # Lets the brokers ask the metadata service for credentials, as on GKE or with an instance role.
+  # Lets the brokers ask the metadata service for credentials, as on GKE, with EKS Pod Identity or
+  # with an instance role.
   metadataCredentials: false
 
 # Further broker keys of src/docs/config-keys.md, such as `log.retention.ms: 3d`. A change restarts

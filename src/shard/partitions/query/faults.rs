@@ -93,9 +93,9 @@ impl ReplicaManager {
             true => monitor.standalone_damage(&mut self.journal),
             false => self.tracked_damage(),
         };
-        // These two only delay uploads. Any other hold concerns the store or its objects.
+        // These only delay uploads or deletes. With any other hold, some request fails.
         let mut holds = self.tiering.holds(now);
-        holds.retain(|hold, _| !matches!(hold, Hold::IndexMemory | Hold::Records));
+        holds.retain(|hold, _| !matches!(hold, Hold::IndexMemory | Hold::Records | Hold::Deletes));
         let is_unverified = query.has_tiered_topics && self.tiering.is_store_unverified();
         if is_unverified && !holds.contains_key(&Hold::Store) {
             // A rolling restart must not go on before a wrong URL or credential has shown.
