@@ -214,11 +214,14 @@ fn a_node_returns_at_any_step_also_empty_or_under_a_new_controller() {
 
 #[test]
 fn a_replaced_node_keeps_its_records_while_their_new_replicas_are_down() {
-    let mut cluster = filled_with(8_150, 5, 2, &[(DEAD_NODE_KEY, "1000")]);
+    // The sixth node takes the dead node's vote, so that the quorum outlives both replicas.
+    let mut cluster = filled_with(8_150, 6, 2, &[(DEAD_NODE_KEY, "1000")]);
     let stream = cluster.place(DATA, 0).stream;
     let dead = usize::from(cluster.set_of(DATA, 0).nodes[1].0);
     cluster.kill(dead);
-    cluster.until("it is replaced", |it| held_by(it, dead) == 0);
+    cluster.until("it is replaced", |it| {
+        held_by(it, dead) == 0 && it.voters((dead + 1) % 6).len() == 5
+    });
     let known = known(&mut cluster);
     let set = known.partition(DATA, 0).and_then(|it| known.set(it.set?));
     let replicas = Vec::from_iter(
