@@ -130,7 +130,8 @@ module.exports = {
     await tab.press("l");
 
     await tab.shows(`Skipped ${300 - PAGE_RECORDS} records`, ".status");
-    assert.equal(await newest(), "burst 299");
+    // On a busy machine, one poll may run out of time before the newest record.
+    await eventually(async () => assert.equal(await newest(), "burst 299"));
     await tab.press("j", "Enter");
     await tab.shows("Paused", ".status");
   },

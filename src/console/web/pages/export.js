@@ -21,7 +21,7 @@ export function openExport(topic, reader) {
   let [readsAgain, warning] = [false, ""];
   const scopes = () => [
     ["", `The ${plural(reader.records.length, "record")} shown`],
-    ["more", "Read again, up to a limit"],
+    ["more", "Up to a limit"],
   ];
   openForm({
     title: "Export records",
