@@ -35,6 +35,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::InitProducerId, "idempotent", idempotent),
     Case::new(ApiKey::InitProducerId, "epoch-of-its-own", own_epoch).since(3),
     Case::new(ApiKey::InitProducerId, "transactions", transactions).exclusive(),
+    Case::new(API, "broken-compressed", broken_compressed).since(12),
 ];
 
 fn batches(run: &mut Run, version: i16) -> Outcome {
@@ -461,5 +462,33 @@ fn transactions(run: &mut Run, version: i16) -> Outcome {
         let request = named.clone().with_transaction_timeout_ms(timeout);
         run.call(&format!("timeout {timeout}"), &request, version)?;
     }
+    Ok(())
+}
+
+/// Sends compressed batches whose checksum is right, but whose records cannot be read. Kafka's
+/// error depends on the exception of the codec, so only the refusal is compared.
+fn broken_compressed(run: &mut Run, version: i16) -> Outcome {
+    let topic = run.topic(1)?;
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let good = records(run, 3).codec(codec).build();
+        let with_delta = tampered(&good, 23, &3_i32.to_be_bytes());
+        for (label, batch) in [
+            ("garbage", tampered(&good, 61, &vec![0x55; good.len() - 61])),
+            (
+                "a record too few",
+                tampered(&with_delta, 57, &4_i32.to_be_bytes()),
+            ),
+        ] {
+            let request = produce(version, &topic, vec![(0, Some(batch))]);
+            let reply = run.unrecorded(&request, version)?;
+            let mut parts = reply
+                .responses
+                .iter()
+                .flat_map(|it| &it.partition_responses);
+            let is_refused = parts.any(|it| it.error_code != 0);
+            run.record_part(&format!("{codec:?}, {label}, is refused"), &is_refused);
+        }
+    }
+    run.call("the end", &list_offsets(7, &topic, &[(0, -1)]), 7)?;
     Ok(())
 }
