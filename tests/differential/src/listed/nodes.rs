@@ -42,6 +42,9 @@ pub const LISTED: &[Listed] = &[
     listed("Produce", &["nodes/*"],
         &[["responses[*].partition_responses[*].error_message", "null", "<some>"]],
         "Thalweg adds an error message"),
+    listed("DescribeProducers", &["nodes/one, by 3000"],
+        &[["topics[~-topic].partitions[0].error_message", "null", "<some>"]],
+        "Thalweg adds an error message"),
     listed("Fetch", &["nodes/*"], &[
         ["responses[*].partitions[*].error_code", "0", "6"],
         ["responses[*].partitions[*].high_watermark", "*", "-1"],
