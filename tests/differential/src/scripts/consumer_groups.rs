@@ -313,7 +313,7 @@ fn another_assignor(run: &mut Run, version: i16) -> Outcome {
         .map(|it| numbers(&it.target_assignment));
     let are_paired = Vec::from_iter(targets.map(|it| matches!(&it[..], [a, b] if a == b)));
     run.record_part("its assignor", &after.assignor_name);
-    run.record_part("assigned anew", &(after.assignment_epoch > before));
+    run.record_part("assigned again", &(after.assignment_epoch > before));
     run.record_part("paired partitions", &are_paired);
     Ok(())
 }

@@ -60,7 +60,7 @@ fn every_replica_describes_the_producers_and_no_other_node() {
     let set = cluster.set_of("t", 0);
     let batch = BatchBuilder::new().producer(7, 0, 0);
     let produce = produce_of("t", 0, -1, batch.value(1_760_000_000_000, b"v").build());
-    let produced = cluster.call(usize::from(set.nodes[0].0) - 1, &produce, 9);
+    let produced = cluster.call(usize::from(set.nodes[0].0), &produce, 9);
     assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
     let topic = TopicRequest::default().with_name(name("t"));
     let topics = vec![topic.with_partition_indexes(vec![0])];
@@ -71,7 +71,7 @@ fn every_replica_describes_the_producers_and_no_other_node() {
 
         let partition = &response.topics[0].partitions[0];
         let ids = partition.active_producers.iter().map(|it| it.producer_id.0);
-        let expected = match set.nodes.contains(&NodeId(node as u16 + 1)) {
+        let expected = match set.nodes.contains(&NodeId(node as u16)) {
             true => (0, vec![7]),
             false => (ErrorCode::NotLeaderOrFollower.code(), Vec::new()),
         };
