@@ -120,6 +120,8 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.shard_moves",
     "thalweg.shard.shard_moves.scheduler",
     "thalweg.shard.shard_moves.switch_count",
+    "thalweg.shard.share_partitions",
+    "thalweg.shard.share_partitions.dead_letters",
     "thalweg.shard.start",
     "thalweg.shard.stop",
     "thalweg.shard.tick",
