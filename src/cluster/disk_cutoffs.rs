@@ -1,38 +1,23 @@
-//! The timestamps up to which nodes need records deleted, for `log.retention.disk.percent`.
+//! The timestamps up to which nodes before `MetadataVersion::SpaceRequests` need records deleted,
+//! for `log.retention.disk.percent`.
 //!
-//! A cutoff is a time and not an age, so one that its node cannot withdraw deletes nothing more.
-
-use std::collections::BTreeMap;
+//! Only leaders of those releases act on a cutoff, because it can delete far more than its disk
+//! needs. A controller still stores them, and an upgraded node withdraws its own.
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::metadata_version::MetadataVersion;
-use super::replicas::SetId;
 use thalweg_base::{NodeId, WallMs};
 
 impl Metadata {
-    pub fn disk_cutoffs(&self) -> &BTreeMap<NodeId, WallMs> {
-        &self.disk_cutoffs
+    pub fn has_disk_cutoff(&self, node: NodeId) -> bool {
+        self.disk_cutoffs.contains_key(&node)
     }
 
-    /// Returns whether all nodes know cutoffs.
-    pub fn accepts_disk_cutoffs(&self) -> bool {
-        self.require_version(MetadataVersion::Tiering).is_ok()
-    }
-
-    /// Returns the highest cutoff among the live nodes of each set that `local` leads, and its own
-    /// for its unreplicated partitions.
-    pub fn led_disk_cutoffs(&self, local: NodeId) -> BTreeMap<Option<SetId>, WallMs> {
-        let of = |node: &NodeId| {
-            let cutoff = self.disk_cutoffs.get(node).copied();
-            cutoff.filter(|_| *node == local || self.is_live(*node))
-        };
-        let led = self.sets().filter(|set| set.leader == Some(local));
-        let led = led.map(|set| (Some(set.id), set.nodes.iter().filter_map(of).max()));
-        let all = led.chain([(None, of(&local))]);
-        all.filter_map(|(set, cutoff)| Some((set, cutoff?)))
-            .collect()
+    /// Returns whether all nodes take the requests of a replica whose disk needs space.
+    pub fn accepts_space_requests(&self) -> bool {
+        self.require_version(MetadataVersion::SpaceRequests).is_ok()
     }
 
     pub(super) fn decide_disk_cutoff(

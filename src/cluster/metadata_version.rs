@@ -49,11 +49,13 @@ pub enum MetadataVersion {
     FaultModel = 15,
     /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
     Tiering = 16,
+    /// Followers that request log start offsets from their leaders when their disks need space.
+    SpaceRequests = 17,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::Tiering;
+    pub const LATEST: Self = Self::SpaceRequests;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {

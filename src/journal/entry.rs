@@ -37,6 +37,9 @@ impl StreamId {
     /// A stream without entries, whose first index is the time until which retention and compaction
     /// are paused, in Unix milliseconds.
     pub const CLEANUP_PAUSE: Self = Self(9);
+    /// A stream without entries, whose first index encodes which segments have reached the minimum
+    /// age of retention by the size of the disk.
+    pub const OLD_SEGMENTS: Self = Self(10);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

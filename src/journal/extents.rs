@@ -1,7 +1,7 @@
 //! Queries for retention, compaction and fetches: how large and how old the parts of a stream are,
 //! and which can be rewritten.
 
-use thalweg_base::{ByteCount, Span, Ticks};
+use thalweg_base::{ByteCount, Span, Ticks, is_planted};
 
 use super::cleaning::recount::later_parts;
 use super::entry::{Index, StreamId};
@@ -13,6 +13,13 @@ use super::index::segment::IndexEntry;
 use super::index::streams::Stream;
 use super::journal::Journal;
 use super::requests::{Extent, Snapshots};
+use super::write::pressure::DeadLimit;
+
+/// Trimmed fronts may take 1/10 of the retained payload. Parts are then relocated when about a
+/// fifth of them is trimmed, which copies four bytes for each one that it frees.
+const TOLERATED_SHARE: u64 = 10;
+/// The oldest parts of streams that were written side by side are in this many segments.
+const TOLERATED_SEGMENTS: u64 = 2;
 
 /// Whether a part of a stream can be rewritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +43,10 @@ pub struct RetainedExtent {
     pub is_sealed: bool,
     /// The segment of its newest entries.
     pub segment: u32,
+    /// An estimate of the disk space of its entries, with their rows.
+    pub stored: ByteCount,
+    /// The same for its trimmed entries, if `Journal::reclaim_trimmed` could free them.
+    pub trimmed: ByteCount,
 }
 
 /// An estimate of when an entry was appended.
@@ -76,24 +87,64 @@ impl Journal {
     pub fn retained_extents(&self, stream: StreamId) -> impl Iterator<Item = RetainedExtent> {
         let stream = self.writer.catalog.streams.get(stream).into_iter();
         let parts = stream.flat_map(|stream| stream.parts.iter().map(|part| (stream.first, part)));
-        parts.map(|(first, part)| {
+        let totals = self.writer.catalog.totals;
+        let row_bytes = totals.row_bytes / totals.live.rows.max(1);
+        parts.map(move |(first, part)| {
             let mut extent = part.extent(first);
             let (left, all) = (extent.end.0 - extent.first.0, part.end.0 - part.first.0);
-            extent.bytes.0 = (u128::from(part.bytes) * left as u128 / all.max(1) as u128) as u64;
+            let retained = |bytes| (u128::from(bytes) * left as u128 / all.max(1) as u128) as u64;
+            let stored = part.bytes.saturating_add(u64::from(part.rows) * row_bytes);
+            let is_sealed = part.segment != self.writer.open_segment();
+            let is_reclaimable = is_sealed && part.older.is_none();
+            extent.bytes.0 = retained(part.bytes);
             RetainedExtent {
                 extent,
                 is_exact: part.is_exact && left == all,
-                is_sealed: part.segment != self.writer.open_segment(),
+                is_sealed,
                 segment: part.segment,
+                stored: ByteCount(retained(stored)),
+                trimmed: ByteCount((stored - retained(stored)) * u64::from(is_reclaimable)),
             }
         })
     }
 
-    /// Returns a segment below which all were sealed at least `age` ago, or by an earlier process.
-    pub fn segment_open_before(&self, age: Span, now: Ticks) -> u32 {
+    /// Returns a segment below which all were sealed at least `age` ago. Of an earlier process's
+    /// segments, it is known only that they were opened before this one `started`.
+    pub fn segment_open_before(&self, age: Span, started: Ticks, now: Ticks) -> u32 {
         let mut segments = self.writer.catalog.segments.values().rev();
-        let old = segments.find(|it| it.opened_at.is_none_or(|at| now.since(at) >= age));
+        let old = segments.find(|it| now.since(it.opened_at.unwrap_or(started)) >= age);
         old.map_or(0, |segment| segment.number)
+    }
+
+    /// Returns the bytes until the disk reaches the mark of `set_disk_mark`, if both are known. Low
+    /// space counts as the mark, since records are deleted then too.
+    pub fn bytes_to_mark(&self) -> Option<ByteCount> {
+        let (space, percent) = self.disk_space().zip(self.writer.mark_percent)?;
+        if is_planted("balancing ignores the marks") {
+            return Some(space.total);
+        }
+        let at_mark = (space.free_at(percent)).max(self.writer.files.low_space_bytes());
+        Some(ByteCount(space.usable.0.saturating_sub(at_mark.0)))
+    }
+
+    /// Returns the dead bytes that stay even at the mark, until the entries beside them go.
+    pub fn tolerated_dead_bytes(&self) -> ByteCount {
+        let payload_bytes = self.writer.catalog.totals.live.payload_bytes();
+        let limit = DeadLimit::tolerated_bytes(payload_bytes, self.writer.may_sort);
+        ByteCount(limit.min(self.writer.sealed_dead_bytes()))
+    }
+
+    /// Returns the sum of `RetainedExtent::trimmed` that is not worth a relocation.
+    pub fn tolerated_trimmed_bytes(&self) -> ByteCount {
+        let payload_bytes = self.writer.catalog.totals.live.payload_bytes();
+        let least = TOLERATED_SEGMENTS * self.writer.settings.segment_bytes.0;
+        ByteCount((payload_bytes / TOLERATED_SHARE).max(least))
+    }
+
+    /// Has the trimmed fronts of these streams reclaimed, instead of those of the last call. That
+    /// needs free space, so it pauses while space is low.
+    pub fn reclaim_trimmed(&mut self, streams: Vec<StreamId>) {
+        self.cleaner.trimmed = streams;
     }
 
     /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.

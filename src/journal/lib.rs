@@ -95,7 +95,7 @@ mod tests;
 pub use damage::{Damage, LostRange};
 pub use entry::{Entry, EntryHead, Index, Note, Placed, Sequence, Slice, StreamId, Term};
 pub use error::JournalError;
-pub use extents::Reach;
+pub use extents::{Reach, RetainedExtent};
 pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts, incarnation_in, sorted_length_in};
 pub use journal::Journal;

@@ -1,229 +1,273 @@
-//! Decides from the reports of a node's shards which of its records must go for space.
+//! Decides from the reports of a node's shards how much each of its file systems must free.
+//!
+//! What a deletion frees is an estimate. So a step takes only a small part of the disk, and the
+//! next one follows from a new measurement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::disk_retention::RecordAges;
-use thalweg_base::WallMs;
-use thalweg_journal::SpaceReport;
+use super::disk_survey::{Ages, DiskSurvey, RecordAges};
+use thalweg_base::{ShardId, Span, Ticks, WallMs, is_planted};
+use thalweg_journal::{Journal, SpaceReport};
 
-/// A cutoff frees this share of the disk beyond what is needed, so that few are stored.
-const MARGIN_SHARE: u64 = 100;
+/// A step frees 1/100 of the disk, and more only to keep up with the writes.
+const STEP_SHARE: u64 = 100;
 /// The reserve and the writes in progress lower the mark to no less than this.
 const LOWERED_MARK_PERCENT_MIN: u64 = 60;
 const ESTIMATES: usize = 4;
+/// An older report would not show the space that the other shards have freed since.
+const REPORT_AGE_MAX: Span = Span::seconds(2);
 
 /// The state of one shard's disk.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct DiskReport {
-    /// The same number for all shards of a data directory.
-    pub device: usize,
-    pub space: SpaceReport,
-    pub ages: Arc<RecordAges>,
+    space: SpaceReport,
+    tolerated_dead_bytes: u64,
+    ages: Arc<RecordAges>,
 }
 
-/// What follows for a node.
+/// The records that a step takes: all up to the timestamp `whole`, and of the others up to `last`
+/// the share `taken / of`. A step thus stays small even if all records have the same timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cutoff {
+    pub whole: WallMs,
+    pub last: WallMs,
+    pub taken: u64,
+    pub of: u64,
+}
+
+/// What the shards of one file system request from their leaders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskStep {
+    /// The records of tiered topics that move to the object store.
+    pub(super) moved: Cutoff,
+    pub(super) deleted: Option<Cutoff>,
+}
+
+/// The state of a node's file systems, and what one shard does about its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskPlan {
-    /// The timestamp up to which records must go. It is `None` if none must, or none may.
-    pub cutoff: Option<WallMs>,
-    /// The age of the records that fit. It is `None` without records that may go.
+    /// The age of the records that fit. It is `None` without records that may be deleted.
     pub age_ms: Option<i64>,
-    /// Whether a disk stays above its mark even without all records that may go.
+    /// Whether records are deleted or moved for space.
+    pub is_freeing: bool,
+    /// Whether records are deleted for space.
+    pub is_deleting: bool,
+    /// Whether a disk stays above its mark even without all records that may go now.
     pub is_held: bool,
+    /// Whether a disk would be above its mark even without the records that may go later.
+    pub is_unreachable: bool,
+    /// The bytes that may go now, on the disk with the fewest.
+    pub deletable_bytes: Option<u64>,
+    /// It is `None` while the shard's file system has space.
+    pub step: Option<DiskStep>,
+}
+
+/// The values of `log.retention.disk.percent` and `log.retention.disk.min.ms`.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskMark {
+    pub percent: u64,
+    pub min_ms: i64,
 }
 
 /// The state of a node's decisions.
 #[derive(Debug, Default)]
 pub struct DiskPlanner {
-    /// The last estimates of the bytes that the journals of each device can use, newest first.
-    capacities: BTreeMap<usize, [u64; ESTIMATES]>,
+    /// The last report of each shard, and when it arrived.
+    reports: BTreeMap<ShardId, (DiskReport, Ticks)>,
+    /// The last estimates of the bytes that the journals can use, newest first, by file system.
+    capacities: BTreeMap<u64, [u64; ESTIMATES]>,
+}
+
+/// The sum of the reports of one file system.
+struct Disk {
+    total: u64,
+    /// The bytes that are free, or will be without the deletion of a record.
+    free: u64,
+    /// The free bytes at the mark, and those that producers need in any case.
+    wanted: u64,
+    needed: u64,
+    /// The bytes that were written in the last seconds.
+    recent: u64,
+    /// The space of deleted records that is freed only with the records beside them.
+    tolerated: u64,
+    ages: RecordAges,
 }
 
 impl DiskReport {
-    pub fn new(device: usize, space: SpaceReport, ages: Arc<RecordAges>) -> Self {
-        Self {
-            device,
-            space,
-            ages,
-        }
+    /// Returns `None` until the free space is known, and the survey has a result.
+    pub fn of(journal: &Journal, survey: &DiskSurvey, now: Ticks) -> Option<Self> {
+        Some(Self {
+            space: journal.space_report(now)?,
+            tolerated_dead_bytes: journal.tolerated_dead_bytes().0,
+            ages: survey.ages()?,
+        })
     }
 }
 
 impl DiskPlanner {
-    /// Returns the plan that keeps all disks at `percent`, without records younger than `min_ms`.
-    pub fn plan<'a>(
-        &mut self,
-        reports: impl Iterator<Item = &'a DiskReport>,
-        settings: (u64, i64),
-        now: WallMs,
-    ) -> DiskPlan {
-        let mut devices: BTreeMap<usize, Vec<&DiskReport>> = BTreeMap::new();
-        reports.for_each(|it| devices.entry(it.device).or_default().push(it));
-        let plans = devices.into_iter().map(|(device, shards)| {
-            let free = self.free_bytes(device, &shards);
-            DiskPlan::of_device(&shards, free, settings, now)
-        });
-        plans.fold(DiskPlan::default(), |all, next| DiskPlan {
-            cutoff: all.cutoff.max(next.cutoff),
-            age_ms: all.age_ms.into_iter().chain(next.age_ms).min(),
-            is_held: all.is_held || next.is_held,
-        })
+    pub fn on_report(&mut self, from: ShardId, report: DiskReport, now: Ticks) {
+        self.reports.insert(from, (report, now));
     }
 
-    /// Returns the bytes of a disk that are free, or will be without the deletion of a record.
+    /// Returns the plan of each shard. `file_systems` has a number for each, which is the same for
+    /// those that share one.
+    pub fn plan(
+        &mut self,
+        file_systems: &[u64],
+        mark: DiskMark,
+        (now, ticks): (WallMs, Ticks),
+    ) -> Vec<DiskPlan> {
+        let mut shards_of: BTreeMap<u64, Vec<ShardId>> = BTreeMap::new();
+        for (shard, id) in (0..).zip(file_systems) {
+            shards_of.entry(*id).or_default().push(ShardId(shard));
+        }
+        let plans = shards_of.into_iter().filter_map(|(id, shards)| {
+            let disk = self.measure(id, &shards, mark.percent, ticks)?;
+            Some((id, disk.plan(mark.min_ms, now)))
+        });
+        let plans = BTreeMap::from_iter(plans);
+        let node = DiskPlan {
+            age_ms: plans.values().filter_map(|it| it.age_ms).min(),
+            is_freeing: plans.values().any(|it| it.is_freeing),
+            is_deleting: plans.values().any(|it| it.is_deleting),
+            is_held: plans.values().any(|it| it.is_held),
+            is_unreachable: plans.values().any(|it| it.is_unreachable),
+            deletable_bytes: plans.values().filter_map(|it| it.deletable_bytes).min(),
+            step: None,
+        };
+        let step_of = |id| match is_planted("a full disk concerns its whole node") {
+            true => plans.values().find_map(|it| it.step),
+            false => plans.get(id)?.step,
+        };
+        let steps = file_systems.iter().map(step_of);
+        steps.map(|step| DiskPlan { step, ..node }).collect()
+    }
+
+    /// Adds up the reports of a file system. Returns `None` if one is missing or old.
     ///
     /// A query of free space is older than the sizes of the journals. The files that were deleted
     /// in between seem to be another program's, and would cause a second deletion of their size. So
     /// only the largest of the last few estimates of the journals' capacity counts.
-    fn free_bytes(&mut self, device: usize, shards: &[&DiskReport]) -> u64 {
-        let usable = shards.iter().map(|it| it.space.disk.usable.0).min();
-        let files = sum_of(shards, |it| it.files.0);
-        let capacity = usable.unwrap_or(0) + files;
-        let recent = self
-            .capacities
-            .entry(device)
-            .or_insert([capacity; ESTIMATES]);
-        recent.rotate_right(1);
-        recent[0] = capacity;
-        let capacity = recent.iter().max().unwrap_or(&capacity);
-        capacity - files + sum_of(shards, |it| it.reclaimable.0)
-    }
-}
-
-fn sum_of(shards: &[&DiskReport], of: fn(&SpaceReport) -> u64) -> u64 {
-    shards.iter().map(|it| of(&it.space)).sum()
-}
-
-impl DiskPlan {
-    fn of_device(
-        shards: &[&DiskReport],
-        free: u64,
-        (percent, min_ms): (u64, i64),
-        now: WallMs,
-    ) -> Self {
-        let SpaceReport { disk, low, .. } = shards[0].space;
-        let needed = low.0 + sum_of(shards, |it| it.recent.0);
-        let needed = needed.min(disk.free_at(LOWERED_MARK_PERCENT_MIN).0);
-        let wanted = disk.free_at(percent).0.max(needed);
+    fn measure(&mut self, id: u64, shards: &[ShardId], percent: u64, now: Ticks) -> Option<Disk> {
+        let recent_report = |shard: &ShardId| {
+            let (report, at) = self.reports.get(shard)?;
+            (now.since(*at) <= REPORT_AGE_MAX).then_some(report)
+        };
+        let reports: Vec<&DiskReport> = shards.iter().map(recent_report).collect::<Option<_>>()?;
+        let sum_of = |of: fn(&SpaceReport) -> u64| reports.iter().map(|it| of(&it.space)).sum();
+        let SpaceReport { disk, low, .. } = reports.first()?.space;
+        let usable = reports.iter().map(|it| it.space.disk.usable.0).min()?;
+        let (files, recent): (u64, u64) = (sum_of(|it| it.files.0), sum_of(|it| it.recent.0));
+        let capacity = usable + files;
+        let estimates = self.capacities.entry(id).or_insert([capacity; ESTIMATES]);
+        estimates.rotate_right(1);
+        estimates[0] = capacity;
         let mut ages = RecordAges::default();
-        shards.iter().for_each(|it| ages.add(&it.ages));
-        let age_of = |time: WallMs| now.0.saturating_sub(time.0).max(min_ms);
-        if free >= wanted {
-            return Self {
-                age_ms: extrapolated_age(&ages, free - wanted, now).map(|it| it.max(min_ms)),
-                ..Self::default()
-            };
-        }
-        let excess = wanted - free;
-        let (mut cutoff, mut freed) = (None, 0);
-        for (time, bytes) in ages.by_time.range(..=WallMs(now.0.saturating_sub(min_ms))) {
-            if freed < excess + disk.total.0 / MARGIN_SHARE {
-                (cutoff, freed) = (Some(*time), freed + bytes);
-            }
-        }
-        let is_held = freed < excess;
-        Self {
-            cutoff,
-            age_ms: ages
-                .oldest
-                .is_some()
-                .then(|| cutoff.filter(|_| !is_held).map_or(min_ms, age_of)),
+        reports.iter().for_each(|it| ages.add(&it.ages));
+        // The journal needs free space to reclaim trimmed fronts.
+        let fronts = ages.reclaimable_bytes * u64::from(usable >= low.0);
+        let dead: u64 = reports.iter().map(|it| it.tolerated_dead_bytes).sum();
+        let needed = (low.0 + recent).min(disk.free_at(LOWERED_MARK_PERCENT_MIN).0);
+        Some(Disk {
+            total: disk.total.0,
+            free: estimates.iter().max()? - files + sum_of(|it| it.reclaimable.0) + fronts,
+            wanted: disk.free_at(percent).0.max(needed),
+            needed,
+            recent,
+            tolerated: dead + ages.trimmed_bytes - fronts,
+            ages,
+        })
+    }
+}
+
+impl Disk {
+    fn plan(&self, min_ms: i64, now: WallMs) -> DiskPlan {
+        let (tiered, untiered) = (&self.ages.tiered, &self.ages.untiered);
+        let (any_time, newest) = (WallMs(i64::MAX), WallMs(now.0.saturating_sub(min_ms)));
+        let (movable, deletable) = (tiered.bytes_until(any_time), untiered.bytes_until(newest));
+        let excess = self.wanted.saturating_sub(self.free);
+        // Other files and spared topics alone exceed the mark, so no deletion could reach it.
+        let is_unreachable = excess > tiered.bytes + untiered.bytes + self.tolerated;
+        let for_mark = match is_unreachable {
+            true => 0,
+            false if is_planted("tiered records do not go first") => excess,
+            false => excess.saturating_sub(tiered.bytes),
+        };
+        // Records that wait for the object store do not keep a disk from filling.
+        let to_delete = for_mark.max(self.needed.saturating_sub(self.free + movable));
+        let least = self.total / STEP_SHARE;
+        let step_bytes = match is_planted("one estimate decides a whole deletion") {
+            // As if the records took half of their space.
+            true => least + 2 * to_delete,
+            false => least + to_delete.min(self.recent),
+        };
+        let moved = tiered.cutoff(excess + least, any_time);
+        let step = DiskStep {
+            moved: Cutoff {
+                taken: moved.of,
+                ..moved
+            },
+            deleted: (to_delete > 0).then(|| untiered.cutoff(step_bytes, newest)),
+        };
+        let is_held = is_unreachable || excess > movable + deletable;
+        let age_ms = match to_delete {
+            _ if is_held => untiered.oldest.map(|_| min_ms),
+            0 => untiered.extrapolated_age(self.free + tiered.bytes - self.wanted, now),
+            _ => Some(now.0 - untiered.cutoff(to_delete + least, newest).last.0),
+        };
+        let is_deleting = to_delete > 0 && deletable > 0;
+        DiskPlan {
+            age_ms: age_ms.map(|it| it.max(min_ms)),
+            is_freeing: is_deleting || excess > 0 && movable > 0,
+            is_deleting,
             is_held,
+            is_unreachable,
+            deletable_bytes: Some(movable + deletable),
+            step: (excess > 0).then_some(step),
         }
     }
 }
 
-/// Returns the age that the oldest record will have once `free` more bytes have been written, at
-/// the mean rate so far.
-fn extrapolated_age(ages: &RecordAges, free: u64, now: WallMs) -> Option<i64> {
-    let age = now.0.saturating_sub(ages.oldest?.0).max(0);
-    let stored = u128::from(ages.bytes);
-    let age = (u128::from(age.unsigned_abs()) * (stored + u128::from(free))).checked_div(stored)?;
-    // Nothing is kept for a century, and a metric has nanoseconds.
-    Some(age.min(100 * 365 * 86_400_000) as i64)
+impl Ages {
+    fn bytes_until(&self, newest: WallMs) -> u64 {
+        self.by_time.range(..=newest).map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the cutoff that takes the oldest `bytes`, or all records up to `newest`.
+    fn cutoff(&self, mut bytes: u64, newest: WallMs) -> Cutoff {
+        let mut cutoff = Cutoff {
+            whole: WallMs(-1),
+            last: WallMs(-1),
+            taken: 0,
+            of: 0,
+        };
+        for (time, of) in self.by_time.range(..=newest) {
+            if bytes == 0 {
+                break;
+            }
+            cutoff = Cutoff {
+                whole: cutoff.last,
+                last: *time,
+                taken: bytes.min(*of),
+                of: *of,
+            };
+            bytes -= cutoff.taken;
+        }
+        cutoff
+    }
+
+    /// Returns the age that the oldest record will have once `free` more bytes have been written,
+    /// at the mean rate so far.
+    fn extrapolated_age(&self, free: u64, now: WallMs) -> Option<i64> {
+        let age = now.0.saturating_sub(self.oldest?.0).max(0).unsigned_abs();
+        let stored = u128::from(self.bytes);
+        let age = (u128::from(age) * (stored + u128::from(free))).checked_div(stored)?;
+        // Nothing is kept for a century, and a metric has nanoseconds.
+        Some(age.min(100 * 365 * 86_400_000) as i64)
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use thalweg_base::ByteCount;
-    use thalweg_runtime::DiskSpace;
-
-    const NOW: WallMs = WallMs(100);
-
-    /// A shard on a disk of 1,000 bytes, which has stored 5 bytes in each of the last 100 ms.
-    fn report(device: usize, usable: u64, reclaimable: u64) -> DiskReport {
-        let mut space = SpaceReport::of(DiskSpace {
-            usable: ByteCount(usable),
-            total: ByteCount(1_000),
-        });
-        (space.low, space.reclaimable) = (ByteCount(50), ByteCount(reclaimable));
-        let ages = RecordAges {
-            by_time: (0..100).map(|time| (WallMs(time), 5)).collect(),
-            bytes: 500,
-            oldest: Some(WallMs(0)),
-        };
-        DiskReport::new(device, space, Arc::new(ages))
-    }
-
-    fn plan(reports: &[DiskReport], percent: u64) -> (Option<i64>, Option<i64>, bool) {
-        let plan = DiskPlanner::default().plan(reports.iter(), (percent, 70), NOW);
-        (plan.cutoff.map(|it| it.0), plan.age_ms, plan.is_held)
-    }
-
-    #[test]
-    fn the_oldest_records_go_until_the_disk_is_a_little_below_its_mark() {
-        assert_eq!(plan(&[report(0, 160, 0)], 80), (Some(9), Some(91), false));
-    }
-
-    #[test]
-    fn dead_bytes_go_first() {
-        assert_eq!(plan(&[report(0, 160, 40)], 80), (None, Some(100), false));
-    }
-
-    #[test]
-    fn files_that_were_deleted_since_the_query_cause_no_deletion() {
-        let (mut planner, mut report) = (DiskPlanner::default(), report(0, 150, 100));
-        let mut plan = |report: &DiskReport| planner.plan([report].into_iter(), (80, 70), NOW);
-        report.space.files = ByteCount(850);
-        assert_eq!(plan(&report).cutoff, None);
-
-        (report.space.files, report.space.reclaimable) = (ByteCount(750), ByteCount(0));
-
-        assert_eq!(plan(&report).cutoff, None);
-        // If the space does not come back, another program has taken it.
-        assert!((0..ESTIMATES).any(|_| plan(&report).cutoff.is_some()));
-    }
-
-    #[test]
-    fn below_the_mark_the_age_is_extrapolated() {
-        assert_eq!(plan(&[report(0, 450, 0)], 80), (None, Some(150), false));
-    }
-
-    #[test]
-    fn nothing_younger_than_the_minimum_goes() {
-        assert_eq!(plan(&[report(0, 0, 0)], 50), (Some(30), Some(70), true));
-    }
-
-    #[test]
-    fn shards_share_the_excess_of_their_disk_and_the_fullest_disk_decides() {
-        let shared = [report(0, 160, 0), report(0, 160, 0)];
-        let separate = [report(0, 160, 0), report(1, 190, 0)];
-
-        assert_eq!(plan(&shared, 80).0, Some(4));
-        assert_eq!(plan(&separate, 80).0, Some(9));
-    }
-
-    #[test]
-    fn a_mark_within_the_reserve_is_lowered() {
-        let mut busy = report(0, 60, 0);
-        assert_eq!(plan(&[busy.clone()], 99).0, None);
-
-        busy.space.recent = ByteCount(30);
-
-        assert_eq!(plan(&[busy], 99).0, Some(5));
-    }
-}
+mod tests;

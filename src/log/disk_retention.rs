@@ -1,72 +1,52 @@
-//! Retention by the size of the disk: which records may go, and how old they are.
+//! Retention by the size of the disk, on the leader: which of the requested records may go.
 //!
-//! Each shard surveys the bytes that may go by their timestamps. From that, `disk_plan` finds its
-//! node's *cutoff*, which reaches the leaders through the metadata.
+//! A replica whose disk is above its mark chooses the records itself (`disk_survey`, `disk_plan`),
+//! and asks each leader for a new log start offset. An offset deletes no more when it is requested
+//! again, or by several replicas, and it concerns no partition on another disk.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
-use super::replicated::SetId;
 use super::set_aside::CopyId;
-use thalweg_base::{WallMs, is_planted};
-use thalweg_journal::{Journal, StreamId};
+use thalweg_base::{Span, Ticks, WallMs, is_planted};
+use thalweg_journal::{Index, Journal, StreamId};
 
-/// The partitions and the parts of their logs that one step of a survey visits.
-const SURVEY_STEP_MAX: usize = 16 << 10;
-/// Timestamps are rounded up by at most 1/64 of their age, which bounds the size of a survey.
-const PRECISION_BITS: u32 = 6;
+/// The low bits of the index of `StreamId::OLD_SEGMENTS` have an age in seconds, and the others the
+/// number of a segment below which all are that old.
+const AGE_BITS: u32 = 31;
 
-/// The records that are not spared.
-#[derive(Clone, Debug, Default)]
-pub struct RecordAges {
-    /// The bytes that go once a cutoff has reached each time.
-    pub(super) by_time: BTreeMap<WallMs, u64>,
-    /// All bytes, including those that have arrived too recently to go.
-    pub(super) bytes: u64,
-    pub(super) oldest: Option<WallMs>,
-}
-
-/// What retention by the size of the disk may delete, as of the present metadata.
+/// What retention by the size of the disk may delete, and what it is asked to.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct DiskLimits {
-    /// The highest cutoff among the nodes of each replica set. The key `None` has this node's
-    /// cutoff, for its unreplicated partitions.
-    pub cutoffs: BTreeMap<Option<SetId>, WallMs>,
     /// `log.retention.disk.min.ms`.
-    pub min_ms: i64,
+    pub(super) min_ms: i64,
     /// The segment that was open `min_ms` ago. Records with old timestamps may have arrived since.
-    pub first_young_segment: u32,
+    /// While it is 0, nothing is deleted.
+    first_young_segment: u32,
     /// The partitions of internal topics, whose cleanup policy an operator may have changed.
     pub internal: Vec<Range<StreamId>>,
-}
-
-/// A pass over a shard's partitions that adds up the bytes that may go.
-#[derive(Debug, Default)]
-pub struct AgeSurvey {
-    next_slot: usize,
-    running: RecordAges,
-    /// The result of the last complete pass.
-    pub finished: Option<Arc<RecordAges>>,
-}
-
-impl RecordAges {
-    pub(super) fn add(&mut self, other: &Self) {
-        for (time, bytes) in &other.by_time {
-            *self.by_time.entry(*time).or_default() += bytes;
-        }
-        self.bytes += other.bytes;
-        self.oldest = self.oldest.into_iter().chain(other.oldest).min();
-    }
+    /// The highest requested log start offset of each led partition, until retention selects it.
+    pub(super) requests: BTreeMap<StreamId, Offset>,
+    /// The records that this leader has deleted for space, before their retention had ended.
+    pub deleted_records: u64,
 }
 
 impl DiskLimits {
+    pub fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Lets nothing be deleted until the next `Partitions::set_disk_minimum_age`.
+    pub fn suspend(&mut self) {
+        self.first_young_segment = 0;
+    }
+
     /// Returns whether the partition gives up records for space. A tiered one moves them.
-    fn applies_to(&self, partition: &Partition) -> bool {
+    pub(super) fn applies_to(&self, partition: &Partition) -> bool {
         let (config, stream) = (&partition.config, partition.stream);
         if partition.tier_id().is_some() {
             return !config.tier.is_copy_disabled;
@@ -79,73 +59,62 @@ impl DiskLimits {
             && !self.internal.iter().any(|it| it.contains(&stream))
     }
 
-    /// Returns the offset below which a leader gives up its local records, at most `end_max`.
+    /// Returns the offset below which a leader gives up its local records, at most `requested`.
     pub(super) fn end_of(
         &self,
         partition: &Partition,
         journal: &Journal,
         now: WallMs,
-        end_max: Offset,
+        requested: Offset,
     ) -> Offset {
-        let cutoff = self.cutoffs.get(&partition.set());
-        let Some(cutoff) = cutoff.filter(|_| self.applies_to(partition)) else {
+        if requested <= partition.local_start || !self.applies_to(partition) {
             return Offset(0);
-        };
-        let cutoff = cutoff.0.min(now.0.saturating_sub(self.min_ms));
+        }
+        // A move to the object store loses nothing, whatever the age of the records.
+        if partition.tier_id().is_some() {
+            return requested;
+        }
+        let newest = now.0.saturating_sub(self.min_ms);
         let parts = journal.retained_extents(partition.stream);
-        let old =
-            parts.take_while(|it| it.extent.time_max <= cutoff && it.extent.end <= end_max.into());
+        let old = parts.take_while(|it| it.extent.time_max <= newest);
         // The cleaner may have moved an old part to a young segment, so the last old one decides.
-        let last = old
-            .filter(|it| it.segment < self.first_young_segment)
-            .last();
-        last.map_or(Offset(0), |it| it.extent.end.into())
-    }
-
-    /// Adds the parts of a partition to a survey. Returns their number.
-    fn add_parts(
-        &self,
-        stream: StreamId,
-        journal: &Journal,
-        now: WallMs,
-        out: &mut RecordAges,
-    ) -> usize {
-        let parts = || journal.retained_extents(stream);
-        let last_old = parts()
-            .filter(|it| it.segment < self.first_young_segment)
-            .last();
-        let (mut time, mut count) = (0, 0);
-        for part in parts().map(|it| it.extent) {
-            // A part goes only with all earlier ones.
-            time = part.time_max.max(time);
-            out.oldest = Some(out.oldest.map_or(WallMs(time), |it| it.min(WallMs(time))));
-            out.bytes += part.bytes.0;
-            count += 1;
-            if last_old.is_some_and(|it| part.end <= it.extent.end) && time <= now.0 {
-                let age = now.0.saturating_sub(time).max(self.min_ms).max(1);
-                let mask = (1 << age.ilog2().saturating_sub(PRECISION_BITS)) - 1;
-                *out.by_time.entry(WallMs(time | mask)).or_default() += part.bytes.0;
-            }
-        }
-        count
+        let old = old.filter(|it| it.segment < self.first_young_segment);
+        (old.last()).map_or(Offset(0), |it| requested.min(it.extent.end.into()))
     }
 }
 
-impl AgeSurvey {
-    /// Visits the next partitions, whether this node leads or follows them.
-    pub fn advance(&mut self, log: &Partitions, journal: &Journal, now: WallMs) {
-        let (limits, mut visited) = (&log.disk_limits, 0);
-        while let Some(slot) = log.slots.get(self.next_slot) {
-            if visited >= SURVEY_STEP_MAX {
-                return;
-            }
-            if let Some(partition) = slot.as_ref().filter(|it| limits.applies_to(it)) {
-                visited += limits.add_parts(partition.stream, journal, now, &mut self.running);
-            }
-            visited += 1;
-            self.next_slot += 1;
+impl Partitions {
+    /// Takes a replica's request to give up the local records below `start`, for its disk. The next
+    /// `select_for_retention` acts on it, if this shard leads the partition.
+    pub fn request_space(&mut self, stream: StreamId, start: Offset) {
+        if (self.find(stream)).is_some_and(|it| !it.is_led_elsewhere(&self.led)) {
+            let requested = self.disk_limits.requests.entry(stream).or_default();
+            *requested = start.max(*requested);
         }
-        self.next_slot = 0;
-        self.finished = Some(Arc::new(std::mem::take(&mut self.running)));
+    }
+
+    /// Sets `log.retention.disk.min.ms`, and finds the segments that have been stored for so long.
+    ///
+    /// The journal keeps the result. Without it, a restart would leave no proof of any segment's
+    /// age, and a disk could fill while the minimum age passes again.
+    pub fn set_disk_minimum_age(&mut self, journal: &mut Journal, min_ms: i64, now: Ticks) {
+        let open_before = |age: Span| journal.segment_open_before(age, self.started, now);
+        let seconds = min_ms.unsigned_abs().div_ceil(1_000);
+        let stored = journal.range(StreamId::OLD_SEGMENTS);
+        let stored = stored.map_or(0, |(first, _)| first.0.unsigned_abs());
+        let is_old_enough = stored % (1 << AGE_BITS) >= seconds;
+        let proven = (stored >> AGE_BITS) as u32 * u32::from(is_old_enough);
+        let found = open_before(Span::millis(min_ms.unsigned_abs()));
+        let segment = open_before(Span::seconds(seconds));
+        self.disk_limits.min_ms = min_ms;
+        self.disk_limits.first_young_segment = found.max(proven);
+        let index = u64::from(segment) << AGE_BITS | seconds;
+        if segment > 0 && index > stored {
+            // The next call repeats what a busy journal refuses.
+            let _ = journal.trim(StreamId::OLD_SEGMENTS, Index(index.cast_signed()));
+        }
     }
 }
+
+#[cfg(test)]
+mod tests;

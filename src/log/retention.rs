@@ -9,6 +9,9 @@ use super::tiered::RetentionCheck;
 use thalweg_base::{Span, Ticks, WallMs};
 use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
+/// The most partitions that one call selects because a disk needs space.
+const REQUESTS_SELECTED_MAX: usize = 4_096;
+
 /// A partition as it was when it was selected for retention. Later records and a later time make
 /// nothing deletable, because the config may have changed by then.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +24,8 @@ pub(super) struct Selected {
     /// The offset below which records are past their grace period, and can expire by time.
     settled: Offset,
     bytes: u64,
+    /// The log start offset that a replica has requested for its disk, or 0.
+    requested: Offset,
 }
 
 impl Selected {
@@ -95,6 +100,13 @@ impl Partitions {
                 self.select_short(journal, time)?;
             }
         }
+        let requested = self.disk_limits.requests.keys().take(REQUESTS_SELECTED_MAX);
+        for stream in Vec::from_iter(requested.copied()) {
+            match self.slot(stream) {
+                Ok(slot) => self.select_slot(slot, journal, time),
+                Err(_) => _ = self.disk_limits.requests.remove(&stream),
+            }
+        }
         Ok(())
     }
 
@@ -117,15 +129,20 @@ impl Partitions {
                 && !partition.config.is_paused(self.pause_end)
                 && (is_copy || !self.damage.refuses_writes(partition, &self.led))
             {
-                let (now, end_max) = (selected.time.at, selected.high_watermark);
-                let end_max = end_max.min(partition.high_watermark);
-                let space_end = self.disk_limits.end_of(partition, journal, now, end_max);
+                let committed = selected.high_watermark.min(partition.high_watermark);
+                let (now, requested) = (selected.time.at, selected.requested.min(committed));
+                let space_end = self.disk_limits.end_of(partition, journal, now, requested);
                 if partition.tier_id().is_some() {
                     (self.tiered.checks).push(selected.check_of(partition, journal, space_end));
                     self.selected.pop_front();
                     continue;
                 }
-                match retain_one(partition, journal, &selected, space_end) {
+                let retained = retain_one(partition, journal, &selected).and_then(|expired| {
+                    let early = trim_for_space(partition, journal, space_end)?;
+                    self.disk_limits.deleted_records += early;
+                    Ok(expired + early)
+                });
+                match retained {
                     Ok(_) if is_copy && partition.local_start == partition.end => {
                         self.delete(journal, selected.stream)?;
                     }
@@ -201,6 +218,7 @@ impl Partitions {
         let Some(partition) = &mut self.slots[slot] else {
             return;
         };
+        let requested = self.disk_limits.requests.remove(&partition.stream);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
         let is_copy = self.set_aside.expiring.contains(&partition.stream);
         if !is_copy && self.damage.refuses_writes(partition, &self.led) {
@@ -224,6 +242,7 @@ impl Partitions {
                 high_watermark: partition.high_watermark,
                 settled,
                 bytes: journal.stream_bytes(partition.stream).0,
+                requested: requested.unwrap_or_default(),
             });
         }
     }
@@ -241,13 +260,11 @@ fn grace_period(partition: &Partition, round: Span) -> Span {
     kept.map_or(round, |allowed| round.min(Span::millis(allowed)))
 }
 
-/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`, and those below
-/// `space_end`.
+/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`.
 fn retain_one(
     partition: &mut Partition,
     journal: &mut Journal,
     selected: &Selected,
-    space_end: Offset,
 ) -> Result<u64, JournalError> {
     if !partition.config.cleanup.delete {
         return Ok(0);
@@ -266,8 +283,7 @@ fn retain_one(
         let config = &partition.config;
         let is_old = |ms| end <= settled && is_too_old(extent, now, ms);
         let mut is_large = |bytes| sealed && exceeds_size(partition.stream, journal, added, bytes);
-        let is_due = end <= space_end
-            || config.retention_ms.is_some_and(is_old)
+        let is_due = config.retention_ms.is_some_and(is_old)
             || config.retention_bytes.is_some_and(&mut is_large)
             || (config.joint_limit).is_some_and(|it| is_old(it.ms) && is_large(it.bytes));
         if !is_due {
@@ -278,6 +294,21 @@ fn retain_one(
     }
     trim_open(partition, journal, now, settled)?;
     Ok((partition.local_start.0 - before.0) as u64)
+}
+
+/// Deletes the records below `end` for a disk that needs the space, and returns their number.
+fn trim_for_space(
+    partition: &mut Partition,
+    journal: &mut Journal,
+    end: Offset,
+) -> Result<u64, JournalError> {
+    if end <= partition.local_start {
+        return Ok(0);
+    }
+    journal.trim(partition.stream, end.into())?;
+    let records = end.0.abs_diff(partition.local_start.0);
+    partition.trim(end);
+    Ok(records)
 }
 
 /// Deletes expired records of the extent in the open segment. Kafka rolls after `segment.ms`, but

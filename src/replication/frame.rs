@@ -27,6 +27,8 @@ const EARLIER: u8 = 20;
 const REFILLS: u8 = 21;
 const UNPROVEN: u8 = 22;
 const COMPACTED: u8 = 23;
+/// The kind byte of the frame of metadata version 17.
+const NEEDS_SPACE: u8 = 24;
 
 /// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
@@ -86,6 +88,8 @@ pub enum Frame {
     /// From a follower: it has skipped entries of this set, or will. The leader must reconcile the
     /// logs again before a later `Confirmed` counts for the set.
     Refused { set: SetId, epoch: LeaderEpoch },
+    /// From a follower whose disk is above its mark: the log start offsets that it needs.
+    NeedsSpace(SetId, LeaderEpoch, Vec<(StreamId, Offset)>),
     /// From the leader: the set's high watermark, as a write group of the leader's journal.
     Committed {
         set: SetId,
@@ -216,6 +220,10 @@ impl Frame {
                 head(&mut out, UNPROVEN, *set, *epoch);
                 write_list(streams, &mut out, |stream, out| out.u64(stream.0));
             }
+            Self::NeedsSpace(set, epoch, starts) => {
+                head(&mut out, NEEDS_SPACE, *set, *epoch);
+                write_offsets(starts, &mut out);
+            }
             Self::Entries(entries) => return entries.encode(out),
             Self::RelaxedEntries(entries) => {
                 out.u8(RELAXED_ENTRIES);
@@ -246,9 +254,7 @@ impl Frame {
                     _ => COMPACTED,
                 };
                 round.write(out, [kind; 2], None);
-                write_list(ends, out, |(stream, end), out| {
-                    write_offset(*stream, *end, out)
-                });
+                write_offsets(ends, out);
             }
             Self::Refills(round, starts) => {
                 round.write(out, [REFILLS; 2], None);
@@ -344,6 +350,7 @@ fn decode_set_frame(kind: u8, bytes: &mut In<'_>) -> Option<Frame> {
                 Some((StreamId(it.u64()?), offset(it)?, offset(it)?))
             })?,
         },
+        NEEDS_SPACE => Frame::NeedsSpace(set, epoch, read_offsets(bytes)?),
         REFUSED => Frame::Refused { set, epoch },
         COMMITTED => Frame::Committed {
             set,
@@ -369,6 +376,10 @@ fn write_list<T>(items: &[T], out: &mut Out, write: impl Fn(&T, &mut Out)) {
 
 fn read_list<T>(bytes: &mut In<'_>, read: impl Fn(&mut In<'_>) -> Option<T>) -> Option<Vec<T>> {
     (0..bytes.u32()?).map(|_| read(bytes)).collect()
+}
+
+fn write_offsets(offsets: &[(StreamId, Offset)], out: &mut Out) {
+    write_list(offsets, out, |it, out| write_offset(it.0, it.1, out));
 }
 
 fn read_offsets(bytes: &mut In<'_>) -> Option<Vec<(StreamId, Offset)>> {
@@ -484,6 +495,7 @@ mod tests {
                 payloads: vec![Bytes::new()],
                 ..Entries::default()
             }),
+            Frame::NeedsSpace(set, epoch, vec![(StreamId(20), Offset(6))]),
             Frame::Buffered { frames: 9 },
             Frame::Confirmed { frames: 8 },
             Frame::Refused { set, epoch },

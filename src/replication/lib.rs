@@ -71,6 +71,7 @@ mod repair;
 mod sending;
 mod set_changes;
 mod set_index;
+mod space_requests;
 mod throttle;
 mod throttled_replicas;
 mod topic_move;

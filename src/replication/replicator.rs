@@ -476,6 +476,9 @@ impl Replicator {
                 self.truncate_to_leader(from, *set, *epoch, sent_at, ends, storage)?;
             }
             Frame::Unproven(set, _, streams) => storage.partitions.note_unproven(*set, streams),
+            Frame::NeedsSpace(set, epoch, starts) => {
+                self.on_space_request(from, (*set, *epoch), starts, storage);
+            }
             Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now)?,
             Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now)?,
             Frame::Buffered { frames } => self.on_buffered(from, *frames)?,

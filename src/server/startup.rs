@@ -1,5 +1,6 @@
 //! Takes a broker from its options to running cores.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -292,6 +293,8 @@ impl Startup<'_> {
         let homes = self.homes().into_iter();
         let parent = |home: ShardHome| display(home.directory.parent().unwrap_or(&home.directory));
         let log_dirs: Vec<String> = homes.map(parent).collect();
+        let device = |home: ShardHome| home.directory.metadata().map_or(0, |it| it.dev());
+        let file_systems = Vec::from_iter(self.homes().into_iter().map(device));
         let configs = manifest.shards.iter().map(|shard| {
             let mut journal = manifest.journal_of(shard);
             journal.cache_bytes = cache;
@@ -303,6 +306,7 @@ impl Startup<'_> {
                 journal,
             );
             config.log_dirs = log_dirs.clone();
+            config.file_systems = file_systems.clone();
             // All shards on a disk may see the same free space and allocate a segment at once.
             let others = config.shards_beside(shard.id) as u64 - 1;
             config.journal.reserve_bytes.0 += others * journal.segment_bytes.0;

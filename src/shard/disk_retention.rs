@@ -1,11 +1,10 @@
-//! Retention by the size of the disk. Each shard reports its disk to shard 0, which stores the
-//! node's cutoff in the metadata. Leaders apply the cutoffs in their confirmed retention.
+//! Retention by the size of the disk. Each shard reports its disk to shard 0, which plans a step
+//! for each file system. The shards on it request the records of that step from their leaders,
+//! which delete them in their confirmed retention.
 //!
 //! Producers can fill the rest of a small disk between two ticks, so this has a faster timer. It
-//! runs only while the key is set, a node has a cutoff, or a topic is tiered: its moves must not
+//! runs only while the key is set, a follower needs space, or a topic is tiered: its moves must not
 //! wait for a tick either when space is low.
-
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -13,17 +12,20 @@ use crate::machine::Shard;
 use crate::message::{DiskMessage, Message};
 use crate::timers::Timer;
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
-use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, WallMs, is_planted};
+use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::{Command, INTERNAL_TOPICS, Metadata};
-use thalweg_log::{AgeSurvey, DiskPlan, DiskPlanner, DiskReport};
+use thalweg_log::{DiskMark, DiskPlan, DiskPlanner, DiskReport, DiskSurvey, RetentionTime};
 
 const CHECK_INTERVAL: Span = Span::millis(500);
-/// A cutoff stays for this long after it was needed, so that a steady load does not withdraw it
-/// after each deletion. It must go in the end, since it also applies to later, older records.
-const CUTOFF_KEPT: Span = Span::seconds(60);
+/// A steady load needs space only now and then. The status shows a deletion for this long, and the
+/// log reports deletions no more often.
+const REPORT_INTERVAL: Span = Span::seconds(60);
 
 const HELD: &str = "A disk is above log.retention.disk.percent, and has no more records that may \
     go. Enlarge it, delete topics or other files, or lower log.retention.disk.min.ms.";
+const UNREACHABLE: &str = "Other files and spared topics alone keep a disk above \
+    log.retention.disk.percent, so records go only when it is nearly full. Enlarge it, delete \
+    topics or other files, or raise the mark.";
 const OLDER_NODES: &str = "A disk is above log.retention.disk.percent, which deletes nothing \
     until all nodes are upgraded.";
 
@@ -31,25 +33,36 @@ static AGE: Metric = Metric::gauge(
     "thalweg_retention_disk_age_seconds",
     "The age of the records that fit below log.retention.disk.percent.",
 );
+static DELETED: Metric = Metric::counter(
+    "thalweg_retention_disk_deleted_records_total",
+    "Records that log.retention.disk.percent has deleted before their retention, on their leader.",
+);
 
 #[derive(Debug, Default)]
 pub struct DiskRetention {
     is_timer_set: bool,
-    survey: AgeSurvey,
+    survey: DiskSurvey,
     plan: DiskPlan,
-    /// The last report of each shard, on shard 0.
-    reports: BTreeMap<ShardId, DiskReport>,
+    /// Used on shard 0.
     planner: DiskPlanner,
-    /// When a plan has last had a cutoff, on shard 0.
-    needed_at: Option<Ticks>,
+    /// When a plan has last deleted records.
+    deleted_at: Option<Ticks>,
+    /// The count of deleted records in the last warning, and its time.
+    logged: (u64, Option<Ticks>),
 }
 
 impl Shard {
     /// Starts the timer if it is needed. Call when the metadata has changed.
     pub(crate) fn watch_disk(&mut self) {
-        let is_needed = |it: &Metadata| !it.disk_cutoffs().is_empty() || it.has_tiered_topics();
-        let is_needed = self.metadata.image().is_some_and(is_needed);
-        if !self.disk_retention.is_timer_set && (is_needed || self.disk_percent().is_some()) {
+        let node = self.config.node;
+        let is_needed = |it: &Metadata| it.has_disk_cutoff(node) || it.has_tiered_topics();
+        let limits = &self.replicas.partitions.disk_limits;
+        let is_needed = self.metadata.image().is_some_and(is_needed)
+            || limits.has_requests()
+            || limits.deleted_records > self.disk_retention.logged.0;
+        let percent = self.disk_percent();
+        self.replicas.journal.set_disk_mark(percent);
+        if !self.disk_retention.is_timer_set && (is_needed || percent.is_some()) {
             self.disk_retention.is_timer_set = true;
             (self.turn.timers).set(self.turn.now.ticks + CHECK_INTERVAL, Timer::Disk);
         }
@@ -62,111 +75,149 @@ impl Shard {
         }
         self.watch_disk();
         let percent = self.disk_percent();
-        self.replicas.journal.set_disk_mark(percent);
         // Producers that outrun this check wait for the deletion, instead of being refused.
-        let is_making_space = percent.is_some() && self.disk_hold().is_none();
-        self.replicas.journal.expect_trims(is_making_space);
+        let plan = self.disk_retention.plan;
+        let may_free = self.accepts_space_requests() && (plan.is_freeing || !plan.is_held);
+        (self.replicas.journal).expect_trims(percent.is_some() && may_free);
         let Some(clock) = self.replicas.retention.clock else {
             return;
         };
         let time = clock.read(self.turn.now);
         self.update_disk_limits();
-        let must_move = self.replicas.journal.is_space_low()
-            && (self.metadata.image()).is_some_and(Metadata::has_tiered_topics);
-        if must_move || !self.replicas.partitions.disk_limits.cutoffs.is_empty() {
-            self.retain_for_space(time);
-        }
-        if percent.is_some() {
-            self.report_disk(time.at);
+        self.withdraw_disk_cutoff();
+        if let Some(percent) = percent {
+            self.report_disk(time);
+            self.plan_disk(percent, time);
+            self.request_space(time);
         } else {
             *self.disk_retention = DiskRetention {
                 is_timer_set: self.disk_retention.is_timer_set,
+                logged: self.disk_retention.logged,
                 ..DiskRetention::default()
             };
         }
-        if self.id == ShardId::ZERO {
-            self.plan_disk(time.at);
+        let must_move = self.replicas.journal.is_space_low()
+            && (self.metadata.image()).is_some_and(Metadata::has_tiered_topics);
+        if must_move || self.replicas.partitions.disk_limits.has_requests() {
+            self.retain_for_space(time);
         }
+        self.log_deleted_records();
     }
 
     pub(super) fn on_disk_message(&mut self, from: ShardId, message: DiskMessage) {
+        let (state, now) = (&mut self.disk_retention, self.turn.now);
         match message {
-            DiskMessage::Report(report) => _ = self.disk_retention.reports.insert(from, report),
-            DiskMessage::Plan(plan) => self.disk_retention.plan = plan,
+            DiskMessage::Report(report) => state.planner.on_report(from, report, now.ticks),
+            DiskMessage::Plan(plan) => {
+                state.deleted_at = plan.is_deleting.then_some(now.ticks).or(state.deleted_at);
+                state.plan = plan;
+                plan.step
+                    .into_iter()
+                    .for_each(|it| state.survey.begin_step(it));
+                if let Some(clock) = self.replicas.retention.clock.filter(|_| from != self.id) {
+                    self.request_space(clock.read(now));
+                }
+            }
         }
     }
 
-    /// Gives the partitions the present cutoffs and the minimum age. Call before they delete.
+    /// Gives the partitions the present minimum age. Call before they delete.
     pub(super) fn update_disk_limits(&mut self) {
-        self.replicas.partitions.disk_limits.cutoffs.clear();
+        if self.replicas.partitions.disk_limits.has_requests() {
+            self.watch_disk();
+        }
         let Some(image) = (self.metadata.image()).filter(|_| self.disk_retention.is_timer_set)
         else {
-            return;
+            return self.replicas.partitions.disk_limits.suspend();
         };
-        let (min_ms, journal) = (self.disk_min_ms(), &self.replicas.journal);
-        let limits = &mut self.replicas.partitions.disk_limits;
-        let min_age = Span::millis(min_ms.unsigned_abs());
         let internal = INTERNAL_TOPICS.iter().filter_map(|name| image.topic(name));
-        limits.cutoffs = image.led_disk_cutoffs(self.config.node);
-        limits.min_ms = min_ms;
-        limits.first_young_segment = journal.segment_open_before(min_age, self.turn.now.ticks);
-        limits.internal = internal.flat_map(|it| it.stream_ranges()).collect();
+        let internal = internal.flat_map(|it| it.stream_ranges()).collect();
+        let (min_ms, now) = (self.disk_min_ms(), self.turn.now.ticks);
+        let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
+        partitions.disk_limits.internal = internal;
+        partitions.set_disk_minimum_age(journal, min_ms, now);
     }
 
-    fn report_disk(&mut self, now: WallMs) {
+    fn report_disk(&mut self, time: RetentionTime) {
         let (journal, survey) = (&mut self.replicas.journal, &mut self.disk_retention.survey);
-        survey.advance(&self.replicas.partitions, journal, now);
-        let report = journal
-            .space_report(self.turn.now.ticks)
-            .zip(survey.finished.clone());
+        survey.advance(&self.replicas.partitions, journal, time);
+        let report = DiskReport::of(journal, survey, time.ticks);
         journal.survey();
-        let Some((space, ages)) = report else {
-            return;
-        };
-        let report = DiskReport::new(self.config.device_of(self.id), space, ages);
-        match self.id {
-            ShardId::ZERO => self.on_disk_message(self.id, DiskMessage::Report(report)),
-            _ => (self.turn).send(
-                ShardId::ZERO,
-                Message::Disk(Box::new(DiskMessage::Report(report))),
-            ),
+        if let Some(report) = report {
+            self.send_disk_message(ShardId::ZERO, DiskMessage::Report(report));
         }
     }
 
-    /// Stores or withdraws this node's cutoff. Runs on shard 0.
-    fn plan_disk(&mut self, now: WallMs) {
-        let settings = self.disk_percent().map(|it| (it, self.disk_min_ms()));
-        let (state, ticks, node) = (
-            &mut self.disk_retention,
-            self.turn.now.ticks,
-            self.config.node,
-        );
-        // Without all reports, the other shards' dead bytes would count as used.
-        let settings = settings.filter(|_| state.reports.len() == self.config.shards.len());
-        let plan = settings.map(|it| state.planner.plan(state.reports.values(), it, now));
-        let plan = plan.unwrap_or_default();
-        if std::mem::replace(&mut state.plan, plan) != plan {
-            (self.turn).broadcast(|| Message::Disk(Box::new(DiskMessage::Plan(plan))));
+    fn send_disk_message(&mut self, to: ShardId, message: DiskMessage) {
+        match to == self.id {
+            true => self.on_disk_message(to, message),
+            false => self.turn.send(to, Message::Disk(Box::new(message))),
         }
-        let Some(image) = self.metadata.image().filter(|it| it.accepts_disk_cutoffs()) else {
+    }
+
+    /// Tells the shards the state of the node's disks, and their next steps, if this is shard 0.
+    fn plan_disk(&mut self, percent: u64, time: RetentionTime) {
+        if self.id != ShardId::ZERO {
             return;
-        };
-        let stored = image.disk_cutoffs().get(&node).copied();
-        let is_kept = state
-            .needed_at
-            .is_some_and(|at| ticks.since(at) < CUTOFF_KEPT);
-        state.needed_at = plan.cutoff.map(|_| ticks).or(state.needed_at);
-        if let Some(cutoff) = plan.cutoff.filter(|_| !is_kept) {
-            thalweg_base::info!(
-                "a disk has reached log.retention.disk.percent: records older than {} s are \
-                 deleted, or moved if their topic is tiered",
-                now.0.saturating_sub(cutoff.0) / 1_000
+        }
+        let min_ms = self.disk_min_ms();
+        let (mark, now) = (DiskMark { percent, min_ms }, (time.at, time.ticks));
+        let planner = &mut self.disk_retention.planner;
+        let plans = planner.plan(&self.config.file_systems, mark, now);
+        let is_accepted = self.accepts_space_requests();
+        if is_accepted && plans[0].is_deleting && !self.has_deleted_recently() {
+            thalweg_base::warn!(
+                "a disk has reached log.retention.disk.percent, so the oldest records of its \
+                 partitions are deleted before their retention ends"
             );
         }
-        let cutoff = plan.cutoff.or(stored.filter(|_| is_kept));
-        if cutoff != stored {
+        for (shard, mut plan) in (0..).zip(plans) {
+            plan.step = plan.step.filter(|_| is_accepted);
+            self.send_disk_message(ShardId(shard), DiskMessage::Plan(plan));
+        }
+    }
+
+    /// Asks the leaders for the next records of the step in progress.
+    fn request_space(&mut self, time: RetentionTime) {
+        let (partitions, journal) = (&mut self.replicas.partitions, &self.replicas.journal);
+        let starts = (self.disk_retention.survey).next_requests(partitions, journal, time);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.replicator.request_space(partitions, &starts);
+        }
+        for (stream, start) in starts {
+            partitions.request_space(stream, start);
+        }
+    }
+
+    /// Withdraws the cutoff that an earlier release has stored for this node.
+    fn withdraw_disk_cutoff(&mut self) {
+        let (node, cutoff) = (self.config.node, None);
+        let is_stored = (self.metadata.image()).is_some_and(|it| it.has_disk_cutoff(node));
+        if is_stored && self.id == ShardId::ZERO {
             self.propose_detached([Command::SetDiskCutoff { node, cutoff }]);
         }
+    }
+
+    fn log_deleted_records(&mut self) {
+        let deleted = self.replicas.partitions.disk_limits.deleted_records;
+        let ((logged, at), now) = (self.disk_retention.logged, self.turn.now.ticks);
+        if deleted > logged && at.is_none_or(|at| now.since(at) >= REPORT_INTERVAL) {
+            self.disk_retention.logged = (deleted, Some(now));
+            thalweg_base::warn!(
+                records = deleted - logged,
+                "records were deleted before their retention had ended, because a replica's disk \
+                 is above log.retention.disk.percent"
+            );
+        }
+    }
+
+    fn has_deleted_recently(&self) -> bool {
+        let (state, now) = (&self.disk_retention, self.turn.now.ticks);
+        (state.deleted_at).is_some_and(|at| now.since(at) < REPORT_INTERVAL)
+    }
+
+    fn accepts_space_requests(&self) -> bool {
+        (self.metadata.image()).is_some_and(Metadata::accepts_space_requests)
     }
 
     /// Returns `log.retention.disk.percent`, unless it is off.
@@ -189,29 +240,40 @@ impl Shard {
         }
     }
 
+    /// Returns the bytes that each of the node's disks could free now, if the key is set.
+    pub(crate) fn deletable_bytes(&self) -> Option<u64> {
+        (self.disk_retention.plan.deletable_bytes).filter(|_| self.accepts_space_requests())
+    }
+
     /// Returns why a disk stays above its mark, if one does.
     pub(crate) fn disk_hold(&self) -> Option<String> {
         let plan = self.disk_retention.plan;
-        let is_accepted = (self.metadata.image()).is_some_and(|it| it.accepts_disk_cutoffs());
-        match plan.cutoff {
-            Some(_) if !is_accepted => Some(OLDER_NODES.to_owned()),
-            _ => plan.is_held.then(|| HELD.to_owned()),
-        }
+        let holds = [
+            (
+                plan.is_freeing && !self.accepts_space_requests(),
+                OLDER_NODES,
+            ),
+            (plan.is_unreachable, UNREACHABLE),
+            (plan.is_held, HELD),
+        ];
+        let hold = holds.into_iter().find(|(applies, _)| *applies);
+        hold.map(|(_, text)| text.to_owned())
     }
 
     /// Returns the tagged field `DISK_RETENTION`, if the key is set.
     pub(crate) fn describe_disk_retention(&self) -> Option<Bytes> {
-        let cutoffs = self.metadata.image()?.disk_cutoffs();
         let json = serde_json::json!({
             "percent": self.disk_percent()?,
             "age_ms": self.disk_retention.plan.age_ms,
-            "is_deleting": cutoffs.contains_key(&self.config.node),
+            "is_deleting": self.has_deleted_recently() && self.accepts_space_requests(),
         });
         Some(json.to_string().into())
     }
 
-    pub(crate) fn disk_age_reading(&self) -> Option<Reading> {
-        let age_ms = (self.disk_retention.plan.age_ms).filter(|_| self.id == ShardId::ZERO)?;
-        Some(Reading::seconds(&AGE, Span::millis(age_ms.unsigned_abs())))
+    pub(crate) fn disk_retention_readings(&self, out: &mut Vec<Reading>) {
+        let deleted = self.replicas.partitions.disk_limits.deleted_records;
+        out.push(Reading::whole(&DELETED, deleted));
+        let age_ms = (self.disk_retention.plan.age_ms).filter(|_| self.id == ShardId::ZERO);
+        out.extend(age_ms.map(|it| Reading::seconds(&AGE, Span::millis(it.unsigned_abs()))));
     }
 }

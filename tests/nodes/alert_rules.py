@@ -50,6 +50,7 @@ HEALTHY: dict[str, float | Rate] = {
     "thalweg_disk_reserve_bytes": 40,
     "thalweg_disk_size_bytes": 100,
     HELD % "remote_store": 0,
+    HELD % "disk_minimum_age": 0,
     "thalweg_remote_missing_ranges": 0,
     **{PRODUCE % bound: Rate(100) for bound in ("0.5", "1", "+Inf")},
     # A fetch waits for as long as its client wishes.
@@ -79,6 +80,7 @@ FAULTS: list[tuple[str, Fault]] = [
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 49})),
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 20})),
     ("DiskFull", Fault(0, {"thalweg_journal_full": 1})),
+    ("DiskRetentionHeld", Fault(5, {HELD % "disk_minimum_age": 1})),
     ("ObjectStoreFailing", Fault(5, {HELD % "remote_store": 1})),
     ("RemoteRecordsMissing", Fault(0, {"thalweg_remote_missing_ranges": 1})),
     ("ProduceSlow", Fault(10, {PRODUCE % "0.5": Rate(50)})),

@@ -28,6 +28,7 @@ from small_volume import volume
 MIB = 1 << 20
 MARK, MINIMUM = "log.retention.disk.percent", "log.retention.disk.min.ms"
 AGE = "thalweg_retention_disk_age_seconds"
+DELETED = "thalweg_retention_disk_deleted_records_total"
 SMALLEST_BYTES, TIMES = 512 * MIB, 10
 #: This rate would fill the space between the mark and the reserve of the smallest volume in two
 #: seconds. A node needs about one to delete records.
@@ -192,6 +193,8 @@ def single(thalweg: str, folder: Path) -> str:
     options = ["--shards", "2", f"--override={MARK}=80", f"--override={MINIMUM}=1000"]
     with started(thalweg, folder, [SMALLEST_BYTES], options) as nodes:
         figures = overwrite(nodes, 80, 1)
+        nodes.until("the deleted records are counted",
+                    lambda: sum(nodes.metric(1, DELETED)) == sum(nodes.starts(1)))
         check_spared(nodes)
         return figures
 

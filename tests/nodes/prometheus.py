@@ -298,6 +298,7 @@ def check_lag_near_disk_retention(nodes: Nodes, prometheus: Prometheus) -> None:
     nodes.run(f"config set --all-brokers {DISK_MARK}=1")
 
     assert "billing" in prometheus.await_alerts("GroupNearDiskRetention")["GroupNearDiskRetention"]
+    prometheus.await_alerts("DiskRetentionHeld")
     nodes.run(f"config unset --all-brokers {DISK_MARK}")
     prometheus.await_values("thalweg_retention_disk_age_seconds")
 

@@ -43,6 +43,15 @@ groups:
           description: >-
             Delete topics, shorten their retention, or add space. `thalweg cluster status` shows
             what fills the disk.
+      - alert: ThalwegDiskRetentionHeld
+        expr: max by (job, instance) (thalweg_cleanup_held{reason="disk_minimum_age"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} stays above log.retention.disk.percent."
+          description: >-
+            Its partitions may keep only their newest records, and the disk may fill. Look for other
+            files on it. `thalweg cluster status` names the cause.
       - alert: ThalwegObjectStoreFailing
         expr: max by (job, instance) (thalweg_cleanup_held{reason="remote_store"}) == 1
         for: 5m

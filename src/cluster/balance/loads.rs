@@ -83,6 +83,8 @@ pub struct Loads {
     totals: Amounts,
     /// The hosts whose bytes have been more than twice the tolerance from their shares.
     outliers: Vec<bool>,
+    /// The hosts that get no replica, however small, but still have their shares.
+    closed: Vec<bool>,
     /// The shards of all available hosts.
     shards: f64,
 }
@@ -99,6 +101,7 @@ impl Loads {
             loads: vec![Amounts::default(); hosts.len()],
             totals: Amounts::default(),
             outliers: vec![false; hosts.len()],
+            closed: vec![false; hosts.len()],
             shards: available.map(|it| it.shards).sum::<usize>().max(1) as f64,
             hosts,
         }
@@ -121,6 +124,11 @@ impl Loads {
     pub(super) fn reserve(&mut self, host: usize, bytes: u64) {
         let free = &mut self.hosts[host].free_bytes;
         *free = free.map(|free| free.saturating_sub(bytes));
+    }
+
+    /// Gives a host no further replica. It may still get leaderships.
+    pub(super) fn close(&mut self, host: usize) {
+        self.closed[host] = true;
     }
 
     fn count(&mut self, shift: &Shift) {
@@ -187,8 +195,8 @@ impl Loads {
     }
 
     pub(super) fn can_take(&self, host: usize, bytes: u64) -> bool {
-        let host = &self.hosts[host];
-        host.is_available && host.free_bytes.is_none_or(|free| bytes <= free)
+        let (is_closed, host) = (self.closed[host], &self.hosts[host]);
+        host.is_available && !is_closed && host.free_bytes.is_none_or(|free| bytes <= free)
     }
 
     pub(super) fn has_racks(&self) -> bool {

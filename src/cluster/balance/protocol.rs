@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use thalweg_base::{NodeId, ShardId};
-use thalweg_runtime::DiskSpace;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalanceRequest {
@@ -59,19 +58,9 @@ pub struct SizePage {
     /// The bytes until that disk reaches `log.retention.disk.percent`, if the key is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_to_mark: Option<u64>,
-}
-
-impl SizePage {
-    /// Adds the state of the shard's disk. `percent` is the value of `log.retention.disk.percent`,
-    /// which is off unless it is positive.
-    pub fn with_disk(mut self, space: Option<DiskSpace>, percent: Option<i64>) -> Self {
-        let percent = percent.filter(|it| *it > 0).map(i64::unsigned_abs);
-        self.free_bytes = space.map(|it| it.usable.0);
-        self.bytes_to_mark = space
-            .zip(percent)
-            .map(|(space, percent)| space.usable.0.saturating_sub(space.free_at(percent).0));
-        self
-    }
+    /// The bytes that this key could free on each of the node's disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletable_bytes: Option<u64>,
 }
 
 /// The balancer's plan, and what it waits for.

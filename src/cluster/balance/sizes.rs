@@ -19,8 +19,9 @@ pub(super) struct Sizes {
     total: u64,
     /// The least free space that a shard of each node has reported.
     pub free_bytes: BTreeMap<NodeId, u64>,
-    /// The same for `SizePage::bytes_to_mark`.
+    /// The same for `SizePage::bytes_to_mark` and `SizePage::deletable_bytes`.
     pub bytes_to_mark: BTreeMap<NodeId, u64>,
+    pub deletable_bytes: BTreeMap<NodeId, u64>,
 }
 
 impl Sizes {
@@ -89,6 +90,7 @@ impl Collection {
         for (by_node, bytes) in [
             (&mut self.sizes.free_bytes, page.free_bytes),
             (&mut self.sizes.bytes_to_mark, page.bytes_to_mark),
+            (&mut self.sizes.deletable_bytes, page.deletable_bytes),
         ] {
             if let Some(bytes) = bytes {
                 let least = by_node.entry(node).or_insert(bytes);

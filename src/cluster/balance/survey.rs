@@ -27,12 +27,13 @@ pub(super) type Key = (u64, u64, u64);
 /// What a plan is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// Even loads. The named topics count, but stay where they are.
+    /// Even loads. The named topics count, but stay where they are. No disk is filled past its
+    /// mark, where retention by disk size would delete records on all replicas.
     Balance { excluded: BTreeSet<String> },
-    /// No replica on a node that takes none.
+    /// No replica on a node that takes none. Disks that are kept at their marks never have space
+    /// below them, so these moves may shorten the history.
     Empty,
-    /// Like `Empty`, and no replica on this dead node. No disk is filled past its mark. An
-    /// operator's cordon ignores the marks, at which retention by disk size keeps all disks.
+    /// Like `Empty`, and no replica on this dead node.
     Replace(NodeId),
 }
 
@@ -124,24 +125,32 @@ impl Metadata {
 
 impl Model {
     pub fn new(metadata: &Metadata, sizes: &Sizes, goal: &Goal) -> Self {
+        let is_voluntary = matches!(goal, Goal::Balance { .. });
+        let to_mark = |node| sizes.bytes_to_mark.get(&node).filter(|_| is_voluntary);
         let hosts = metadata.nodes().map(|(node, shards)| {
             let mut host = metadata.host(node, shards.len());
-            // The metadata has the free space only when it is low, and a partition can be larger.
-            let reported = sizes.free_bytes.get(&node).map(|free| free / 2);
-            let to_mark = goal
-                .dead_node()
-                .and(sizes.bytes_to_mark.get(&node).copied());
-            host.free_bytes = [host.free_bytes, reported, to_mark]
-                .into_iter()
-                .flatten()
-                .min();
-            // The smallest partitions count as empty, and would fit on any disk.
-            host.is_available &= to_mark != Some(0);
+            let free = sizes.free_bytes.get(&node).copied();
+            let deletable = sizes.deletable_bytes.get(&node).filter(|_| !is_voluntary);
+            let with_deletion = free.zip(deletable).map(|it| it.0.saturating_add(*it.1));
+            // A plan may use half: a size has only payloads, and small batches take twice as much.
+            host.free_bytes = match to_mark(node).copied().or(with_deletion) {
+                Some(space) => Some(space / 2),
+                // The metadata has the free space only when it is low.
+                None => (free.map(|it| it / 2).into_iter().chain(host.free_bytes)).min(),
+            };
             host
         });
+        let mut loads = Loads::new(hosts.collect());
+        let nodes = Vec::from_iter(metadata.nodes().map(|(node, _)| node));
+        for (host, node) in nodes.iter().enumerate() {
+            // The smallest partitions count as empty, and would fit on any disk.
+            if to_mark(*node) == Some(&0) {
+                loads.close(host);
+            }
+        }
         Self {
-            nodes: metadata.nodes().map(|(node, _)| node).collect(),
-            loads: Loads::new(hosts.collect()),
+            nodes,
+            loads,
             partitions: BTreeMap::new(),
             lists: BTreeSet::new(),
         }

@@ -2,5 +2,6 @@
 
 mod balancer;
 mod dead_nodes;
+mod marks;
 mod partial_replacement;
 mod planner;

@@ -82,6 +82,8 @@ pub struct Cleaner {
     pub merged_bytes: u64,
     /// The round-robin cursor over streams whose parts need merging.
     pub merge_cursor: StreamId,
+    /// The streams whose trimmed fronts are to be reclaimed (`trimmed`).
+    pub trimmed: Vec<StreamId>,
     /// Entries of many streams that were read but not yet staged. Staging them together packs them
     /// densely.
     pub gathered: VecDeque<Slice>,
@@ -119,6 +121,7 @@ impl Default for Cleaner {
             unfolding: None,
             merged_bytes: 0,
             merge_cursor: StreamId(0),
+            trimmed: Vec::new(),
             gathered: VecDeque::new(),
             gathered_bytes: 0,
             rewriting: RewriteState::Idle,
@@ -279,6 +282,8 @@ impl Cleaner {
         if let Some(victims) = victims {
             context.writer.catalog.cleaned = Some(victims.range());
             self.split(Split::of(victims), context);
+        } else {
+            self.relocate_trimmed(context);
         }
     }
 

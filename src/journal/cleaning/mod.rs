@@ -15,4 +15,5 @@ mod merging;
 mod rewriting;
 mod split;
 mod sweep;
+mod trimmed;
 mod victims;

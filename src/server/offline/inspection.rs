@@ -59,6 +59,7 @@ impl Inspection {
             (StreamId::SET_ASIDE_COUNT, "(set-aside count)".to_owned()),
             (StreamId::HISTORY, "(history)".to_owned()),
             (StreamId::CLEANUP_PAUSE, "(cleanup pause)".to_owned()),
+            (StreamId::OLD_SEGMENTS, "(old segments)".to_owned()),
             (StreamId::MISSING_SEGMENTS, "(missing segments)".to_owned()),
         ]);
         for topic in metadata.topics() {

@@ -53,6 +53,8 @@ pub struct ShardConfig {
     pub has_added_shards: bool,
     /// The absolute data directory of each shard, for DescribeLogDirs.
     pub log_dirs: Vec<String>,
+    /// A number for each shard, which is the same for those on one file system.
+    pub file_systems: Vec<u64>,
     /// The initial listeners and advertised addresses. `clients` tracks dynamic changes.
     pub addresses: Addresses,
     /// `listener.layout`: which broker ids clients see.
@@ -178,6 +180,7 @@ impl ShardConfig {
             node,
             cluster_id,
             log_dirs: vec![LOG_DIR.to_owned(); shards.len()],
+            file_systems: (0..shards.len() as u64).collect(),
             shards,
             has_added_shards: false,
             addresses,

@@ -125,7 +125,7 @@ impl Shard {
         out.extend(used.map(|(kind, bytes)| DISK_USE.whole(kind, bytes)));
         self.replicas.journal.readings(out);
         self.cluster_readings(out);
-        out.extend(self.disk_age_reading());
+        self.disk_retention_readings(out);
         super::tiering::readings(self.replicas.tiering.status(), out);
     }
 

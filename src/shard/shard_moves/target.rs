@@ -155,11 +155,13 @@ impl Target {
     }
 }
 
-/// Checks that a copy takes at most half of the space that is left before producers are refused.
+/// Checks that a copy takes at most half of the space that is left before producers are refused,
+/// or before records are deleted for space.
 fn check_space(bytes: ByteCount, journal: &Journal, config: &ShardConfig) -> Result<(), MoveError> {
     let reserve = config.journal.reserve_bytes.0 + 2 * config.journal.segment_bytes.0;
     let usable = journal.disk_space().map_or(u64::MAX, |it| it.usable.0);
-    match usable.saturating_sub(reserve) / 2 >= bytes.0 {
+    let to_mark = journal.bytes_to_mark().map_or(u64::MAX, |it| it.0);
+    match usable.saturating_sub(reserve).min(to_mark) / 2 >= bytes.0 {
         true => Ok(()),
         false => Err(MoveError::NoSpace),
     }

@@ -22,6 +22,7 @@ pub struct Controller {
     bytes: u64,
     pub free_bytes: Option<u64>,
     pub bytes_to_mark: Option<u64>,
+    pub deletable_bytes: Option<u64>,
     /// Whether new replicas catch up.
     pub copies: bool,
 }
@@ -43,6 +44,7 @@ impl Controller {
             bytes: 10 * MIB,
             free_bytes: None,
             bytes_to_mark: None,
+            deletable_bytes: None,
             copies: true,
         };
         controller.run(1);
@@ -93,6 +95,7 @@ impl Controller {
                     next: None,
                     free_bytes: self.free_bytes,
                     bytes_to_mark: self.bytes_to_mark,
+                    deletable_bytes: self.deletable_bytes,
                 };
                 self.balancer.on_sizes(id, Some(page), self.now);
             }

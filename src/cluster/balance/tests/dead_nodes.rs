@@ -4,8 +4,7 @@ use crate::balance::*;
 use crate::roster::RosterCommand;
 use crate::test_world::World;
 use crate::{Command, MetadataVersion, Refusal, Replicas, snapshot};
-use thalweg_base::{ByteCount, NodeId, Span};
-use thalweg_runtime::DiskSpace;
+use thalweg_base::{NodeId, Span};
 
 pub const DEAD: NodeId = NodeId(4);
 
@@ -85,10 +84,9 @@ fn nothing_moves_while_a_condition_fails_and_the_status_names_it() {
         it.world.fence(&[NodeId(5)]);
         (it.world).start_with(NodeId(5), |it| it.level = version.level());
     };
-    let cases: [(&str, Change<'_>); 6] = [
+    let cases: [(&str, Change<'_>); 5] = [
         ("another node is down", &|it| it.world.fence(&[NodeId(5)])),
         ("disk space", &|it| it.free_bytes = Some(100 * MIB)),
-        ("disk space", &|it| it.bytes_to_mark = Some(50 * MIB)),
         ("balance --on", &|it| it.settings.is_enabled = Some(false)),
         ("upgrade of all", &|it| {
             restart(it, MetadataVersion::FaultModel)
@@ -112,32 +110,32 @@ fn nothing_moves_while_a_condition_fails_and_the_status_names_it() {
 }
 
 #[test]
-fn the_replacement_starts_once_the_replicas_fit_below_the_marks() {
+fn the_replacement_starts_once_the_replicas_fit() {
     let mut it = Controller::with_dead_node(4);
-    // Each of the other nodes lacks 15 partitions of 10 MiB.
-    it.bytes_to_mark = Some(149 * MIB);
+    // Each of the other nodes lacks 15 partitions of 10 MiB, and a plan takes half of the space.
+    it.free_bytes = Some(299 * MIB);
     assert_eq!(it.run(DEAD_DELAY + 5), 0);
 
-    it.bytes_to_mark = Some(150 * MIB);
+    it.free_bytes = Some(300 * MIB);
     it.run(60);
 
     assert_eq!(it.replicas(), [60, 60, 60, 0]);
 }
 
 #[test]
-fn a_new_controller_counts_the_moves_in_progress_against_the_marks() {
+fn a_new_controller_counts_the_moves_in_progress_against_the_free_space() {
     let mut it = Controller::replacing(4);
 
-    (it.balancer, it.bytes_to_mark) = (Balancer::default(), Some(149 * MIB));
+    (it.balancer, it.free_bytes) = (Balancer::default(), Some(299 * MIB));
 
     assert_eq!((it.run(5), it.dead()), (0, vec![]));
 }
 
 #[test]
-fn a_long_replacement_stops_if_other_writes_bring_the_disks_to_their_marks() {
+fn a_long_replacement_stops_if_other_writes_fill_the_disks() {
     let mut it = Controller::replacing(4);
 
-    it.bytes_to_mark = Some(0);
+    it.free_bytes = Some(0);
     it.run(300);
     it.copies = true;
 
@@ -154,46 +152,6 @@ fn a_raised_delay_also_holds_a_replacement_that_waits_for_space() {
     (it.free_bytes, it.settings.dead_node_delay) = (None, Span::seconds(2 * DEAD_DELAY));
 
     assert_eq!(it.run(60), 0);
-}
-
-#[test]
-fn the_distance_to_the_mark_is_known_only_if_the_key_is_set() {
-    let space = DiskSpace {
-        usable: ByteCount(300),
-        total: ByteCount(1_000),
-    };
-    let to_mark = |percent| {
-        SizePage::default()
-            .with_disk(Some(space), percent)
-            .bytes_to_mark
-    };
-
-    let found = [None, Some(-1), Some(80), Some(60)].map(to_mark);
-
-    assert_eq!(found, [None, None, Some(100), Some(0)]);
-}
-
-#[test]
-fn a_disk_percent_of_zero_is_off_and_not_a_mark() {
-    let space = DiskSpace {
-        usable: ByteCount(300),
-        total: ByteCount(1_000),
-    };
-
-    let page = SizePage::default().with_disk(Some(space), Some(0));
-
-    assert_eq!((page.free_bytes, page.bytes_to_mark), (Some(300), None));
-}
-
-#[test]
-fn an_operators_cordon_ignores_the_marks() {
-    let mut it = Controller::with_dead_node(4);
-    it.bytes_to_mark = Some(0);
-
-    it.cordon(DEAD.0);
-    it.run(30);
-
-    assert_eq!((it.replicas()[3], &*it.status().state), (0, "cordoned"));
 }
 
 #[test]

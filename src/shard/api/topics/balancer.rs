@@ -120,18 +120,16 @@ impl Shard {
 
     fn led_sizes(&self, from: usize) -> Option<BalanceResponse> {
         let slots = from..from.saturating_add(QUERIES_PER_TURN_MAX);
-        let (sizes, next) = self
-            .replicas
-            .partitions
-            .led_sizes(&self.replicas.journal, slots);
+        let journal = &self.replicas.journal;
+        let (sizes, next) = self.replicas.partitions.led_sizes(journal, slots);
         let sizes = sizes.into_iter().map(|(stream, bytes)| (stream.0, bytes.0));
         let page = SizePage {
             sizes: sizes.collect(),
             next,
-            ..SizePage::default()
+            free_bytes: journal.disk_space().map(|it| it.usable.0),
+            bytes_to_mark: journal.bytes_to_mark().map(|it| it.0),
+            deletable_bytes: self.deletable_bytes(),
         };
-        let percent = self.disk_percent().map(u64::cast_signed);
-        let page = page.with_disk(self.replicas.journal.disk_space(), percent);
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
 

@@ -1,11 +1,17 @@
 //! Retention by the size of the disk: what it deletes, what it spares, and where it stops.
 
-use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, Place, TIERED, TIME, TOPIC, World, padded};
+use super::failure;
+use super::marks::{Event, Run, Scenario};
+use super::world::{
+    EARLIEST, EARLIEST_LOCAL, FIRST, LATEST, Place, TIERED, TIME, TOPIC, World, padded,
+};
 use simulator::broker::configs::{BROKER, SET, edit_of};
 use simulator::broker::{produce_of, text};
 use simulator::clients::copied::{outcome, plain};
 use simulator::clients::requests::{offset_commit, offset_fetch};
+use thalweg_base::plant::plant;
 use thalweg_base::{ByteCount, Span};
+use thalweg_cluster::MetadataVersion;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::codes::{CLEANUP_HOLDS, DISK_RETENTION};
 use thalweg_wire::messages::DescribeClusterRequest;
@@ -32,7 +38,7 @@ fn start(seed: u64, nodes: usize, configs: &[(&str, &str)]) -> World {
     world
 }
 
-fn configure(world: &mut World, percent: &str, min_ms: &str) {
+pub fn configure(world: &mut World, percent: &str, min_ms: &str) {
     let edits = [(PERCENT, SET, Some(percent)), (MIN_MS, SET, Some(min_ms))];
     let response = world.cluster.call(0, &edit_of(BROKER, "", &edits), 1);
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
@@ -69,8 +75,18 @@ fn described(world: &mut World, node: usize, tag: i32) -> Option<serde_json::Val
     Some(serde_json::from_slice(response.unknown_tagged_fields.get(&tag)?).unwrap())
 }
 
+fn hold_of(world: &mut World, node: usize) -> Option<String> {
+    let holds = described(world, node, CLEANUP_HOLDS).unwrap();
+    holds["disk_minimum_age"].as_str().map(str::to_owned)
+}
+
 pub fn is_held(world: &mut World, node: usize) -> bool {
-    described(world, node, CLEANUP_HOLDS).unwrap()["disk_minimum_age"].is_string()
+    hold_of(world, node).is_some()
+}
+
+/// Returns whether a disk stays above a mark that later deletions could reach.
+pub fn has_nothing_to_delete(world: &mut World, node: usize) -> bool {
+    hold_of(world, node).is_some_and(|it| it.contains("no more records"))
 }
 
 #[test]
@@ -112,6 +128,9 @@ fn ten_times_the_smallest_disk_is_written_and_protected_topics_lose_nothing() {
         );
         assert_eq!(status["is_deleting"], true);
         assert!(!is_held(&mut world, nodes - 1));
+        world.cluster.advance(Span::seconds(5));
+        let counted = world.metric("thalweg_retention_disk_deleted_records_total");
+        assert_eq!(counted as usize, deleted_batches(&mut world, EARLIEST));
         world.restart();
         protected
             .iter()
@@ -156,13 +175,14 @@ fn records_below_the_minimum_age_stay_whatever_their_timestamps() {
         configure(&mut world, "50", "120000");
 
         assert!(write(&mut world, BATCHES_PER_DISK, time_of) < BATCHES_PER_DISK);
-        world.cluster.advance(Span::seconds(60));
+        world.cluster.advance(Span::seconds(30));
+        world.restart();
+        world.cluster.advance(Span::seconds(30));
 
         assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
         assert!(is_held(&mut world, 0));
-        world.until("records go at that age", |it| {
-            deleted_batches(it, EARLIEST) > 0
-        });
+        world.cluster.advance(Span::seconds(95));
+        assert!(deleted_batches(&mut world, EARLIEST) > 0);
     }
 }
 
@@ -230,8 +250,150 @@ fn a_small_disk_limits_only_its_own_topics_and_only_while_the_key_is_set() {
     configure(&mut world, "-1", "1000");
     world.cluster.advance(Span::seconds(2));
 
-    assert!(world.cluster.metadata(0).unwrap().disk_cutoffs().is_empty());
     let deleted = deleted_batches(&mut world, EARLIEST);
     write(&mut world, BATCHES_PER_DISK / 5, |now| now);
     assert!(deleted > 0 && deleted == deleted_batches(&mut world, EARLIEST));
+}
+
+#[test]
+fn a_restarted_leader_deletes_at_once_what_was_old_enough_before() {
+    let mut world = start(48, 1, &[]);
+    configure(&mut world, "70", "60000");
+    write(&mut world, BATCHES_PER_DISK / 2, |now| now);
+    world.cluster.advance(Span::seconds(60));
+
+    world.restart();
+
+    let count = BATCHES_PER_DISK * 2 / 5;
+    assert_eq!(write(&mut world, count, |now| now), count);
+    assert!(deleted_batches(&mut world, EARLIEST) > 0);
+}
+
+#[test]
+fn a_backfill_below_the_minimum_age_is_spared_at_the_cost_of_newer_records() {
+    let mut world = start(49, 3, &[]);
+    world.create("backfill", 1, &[]);
+    write(&mut world, BATCHES_PER_DISK / 2, |now| now);
+    configure(&mut world, "70", "60000");
+    world.cluster.advance(Span::seconds(60));
+
+    let batch = BatchBuilder::new().value(TIME - 86_400_000, &padded("", BATCH_BYTES));
+    let request = produce_of("backfill", 0, -1, batch.build());
+    for _ in 0..BATCHES_PER_DISK / 4 {
+        world.call_leader(("backfill", 0), (&request, 9), |it| outcome(it).0);
+        world.cluster.advance(Span::millis(40));
+    }
+    world.cluster.advance(Span::seconds(30));
+
+    let deleted = deleted_batches(&mut world, EARLIEST);
+    assert!((1..BATCHES_PER_DISK / 4).contains(&deleted), "{deleted}");
+    assert_eq!(world.offset(("backfill", 0), EARLIEST), 0);
+    // The space is free by then, so nothing of the earlier requests may be left.
+    world.cluster.advance(Span::seconds(60));
+    assert_eq!(world.offset(("backfill", 0), EARLIEST), 0);
+}
+
+#[test]
+fn a_mark_that_no_deletion_could_reach_is_a_hold_and_keeps_the_disk_writable() {
+    let mut world = start(50, 1, &[]);
+    world.create("spared", 1, &[("retention.ms", "-1")]);
+    let batch = BatchBuilder::new().value(TIME, &padded("", BATCH_BYTES));
+    let request = produce_of("spared", 0, -1, batch.build());
+    for _ in 0..BATCHES_PER_DISK / 3 {
+        world.call_leader(("spared", 0), (&request, 9), |it| outcome(it).0);
+    }
+    write(&mut world, BATCHES_PER_DISK / 4, |now| now);
+
+    configure(&mut world, "30", "1000");
+    world.cluster.advance(Span::seconds(20));
+
+    assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
+    assert!(is_held(&mut world, 0));
+    assert_eq!(
+        write(&mut world, BATCHES_PER_DISK, |now| now),
+        BATCHES_PER_DISK
+    );
+}
+
+#[test]
+fn nothing_is_deleted_until_all_nodes_take_requests() {
+    let mut world = World::down(51, &[1; 3]);
+    world.capacities = vec![SMALLEST; 3];
+    world.cluster.deployment.older_version = Some(MetadataVersion::Tiering.level());
+    world.settle();
+    world.create(TOPIC, PARTITIONS, &[]);
+    write(&mut world, BATCHES_PER_DISK / 2, |now| now);
+    configure(&mut world, "40", "1000");
+    world.cluster.deployment.older_version = None;
+
+    for node in 0..3 {
+        world.cluster.advance(Span::seconds(5));
+        assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
+        assert!(is_held(&mut world, 0));
+        world.cluster.kill(node);
+        world.settle();
+    }
+
+    world.until("records go", |it| deleted_batches(it, EARLIEST) > 0);
+}
+
+/// Most partitions of the new disk are a single part, which no trim frees.
+fn a_disk_is_replaced() {
+    let mut scenario = Scenario::plain(&[]);
+    (scenario.partitions, scenario.value_bytes) = (128, 1_500);
+    let mut run = Run::start(52, scenario);
+    let kept = |run: &mut Run| {
+        let places = run.log_starts().into_iter();
+        Vec::from_iter(places.map(|(place, start)| run.world.offset(place, LATEST) - start))
+    };
+    run.set_mark();
+    let before: i64 = kept(&mut run).iter().sum();
+    run.apply(Event::NewDisk);
+
+    for _ in 0..2 {
+        run.write_load(SMALLEST.0 as usize / 8);
+        run.world.cluster.advance(Span::seconds(10));
+
+        let kept = kept(&mut run);
+        let percent = 100 * kept.iter().sum::<i64>() / before;
+        let least = 100 * 128 * kept.iter().min().unwrap() / before;
+        println!("{percent} % are kept, and {least} % of the shortest partition");
+        assert!(percent >= 80 && least >= 65, "too much is deleted");
+    }
+}
+
+#[test]
+fn each_partition_keeps_most_of_its_history_when_a_disk_is_replaced() {
+    a_disk_is_replaced();
+}
+
+#[test]
+fn runs_at_the_marks_notice_planted_bugs() {
+    fn run(events: &[Event], change: fn(&mut Scenario)) {
+        let mut scenario = Scenario::plain(events);
+        change(&mut scenario);
+        Run::start(53, scenario).run();
+    }
+    let scenarios: [(&str, fn()); 5] = [
+        ("trimmed fronts are not reclaimed", a_disk_is_replaced),
+        ("a full disk concerns its whole node", || {
+            run(&[], |it| (it.nodes, it.disks) = (1, vec![1, 3]));
+        }),
+        ("one estimate decides a whole deletion", || {
+            run(&[], |it| (it.nodes, it.percent) = (1, 45));
+        }),
+        ("balancing ignores the marks", || {
+            run(&[Event::Join], |it| it.filled = 55);
+        }),
+        ("tiered records do not go first", || {
+            run(&[], |it| (it.nodes, it.others) = (1, vec!["tiered"]));
+        }),
+    ];
+
+    let missed = scenarios.into_iter().filter(|(bug, scenario)| {
+        let _planted = plant(bug);
+        failure(scenario).is_none_or(|it| !it.contains("too much is deleted"))
+    });
+
+    assert_eq!(Vec::from_iter(missed.map(|it| it.0)), [""; 0]);
 }

@@ -5,7 +5,7 @@
 //!
 //! - `THALWEG_SIM_SEEDS=300` sets the number of seeds.
 //! - `THALWEG_SIM_FIRST=500` sets the first seed.
-//! - `tests/replay tiered 17` runs only that seed, and so does `tests/replay small_disks 17`.
+//! - `tests/replay tiered 17` runs only that seed, and so do `small_disks` and `marks`.
 
 mod absence;
 mod clients;
@@ -14,6 +14,7 @@ mod disks;
 mod faults;
 mod ledger;
 mod lies;
+mod marks;
 mod planted;
 mod readers;
 mod refusals;
@@ -36,15 +37,15 @@ fn failure(scenario: impl FnOnce()) -> Option<String> {
 }
 
 /// Runs the selected seeds of the simulation that `tests/replay` knows by `name`.
-fn run_seeds(name: &str, start: fn(u64) -> Run) {
+fn run_seeds(name: &str, run: fn(u64)) {
     if let Some(seed) = env_number("THALWEG_SIM_SEED") {
-        return start(seed).run();
+        return run(seed);
     }
     let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
     let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(5);
     let fails = |seed: &u64| {
         println!("seed {seed}");
-        failure(|| start(*seed).run()).is_some()
+        failure(|| run(*seed)).is_some()
     };
     let failed: Vec<u64> = seeds.filter(fails).collect();
     assert!(
@@ -55,10 +56,17 @@ fn run_seeds(name: &str, start: fn(u64) -> Run) {
 
 #[test]
 fn tiered_topics_keep_their_records_under_random_faults() {
-    run_seeds("tiered", Run::new);
+    run_seeds("tiered", |seed| Run::new(seed).run());
 }
 
 #[test]
 fn small_disks_lose_only_announced_records_under_random_faults() {
-    run_seeds("small_disks", Run::with_small_disks);
+    run_seeds("small_disks", |seed| Run::with_small_disks(seed).run());
+}
+
+#[test]
+fn disks_stay_near_their_marks_under_random_events() {
+    run_seeds("marks", |seed| {
+        marks::Run::start(seed, marks::Scenario::draw(seed)).run();
+    });
 }

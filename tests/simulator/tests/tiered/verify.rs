@@ -93,7 +93,7 @@ impl Run {
         }
         // With a fourth node, the held one may have no replica.
         let nodes = world.cluster.nodes;
-        if nodes < 4 && (0..nodes).any(|node| disks::is_held(world, node)) {
+        if nodes < 4 && (0..nodes).any(|node| disks::has_nothing_to_delete(world, node)) {
             for ledger in self
                 .clients
                 .iter()
