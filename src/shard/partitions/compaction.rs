@@ -29,6 +29,12 @@ impl ReplicaManager {
         (self.compactor).begin(partitions, journal, time, has_full_isr, limits);
     }
 
+    /// Returns the partition that is being compacted.
+    #[cfg(feature = "testing")]
+    pub fn compacting(&self) -> Option<thalweg_journal::StreamId> {
+        self.compactor.current()
+    }
+
     /// Returns true if a compaction round has finished or the next one can start.
     pub fn has_compaction_work(&self, now: Ticks) -> bool {
         !self.compacted.is_empty() || self.compactor.has_more(&self.journal, now)

@@ -153,6 +153,9 @@ impl LagMonitor {
             return Vec::new();
         }
         self.next_round = now + LAG_ROUND_WAIT;
+        if thalweg_base::is_planted("lag is measured late") {
+            self.next_round = now + thalweg_base::Span::seconds(40);
+        }
         self.groups.begin_round();
         self.changes.begin(token, may_query_peers, now)
     }

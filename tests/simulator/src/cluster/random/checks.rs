@@ -13,7 +13,6 @@ use super::scenario::SCRUB_INTERVAL;
 use super::sim::Sim;
 use super::tombstones::Tombstones;
 use crate::broker::configs::{TOPIC, describe_of};
-use crate::broker::group_lag::ACCURATE_WITHIN;
 use crate::broker::{create_topic_request, name, text};
 use crate::clients::order::{self, Disorder, Placed};
 use thalweg_base::Span;
@@ -24,9 +23,6 @@ use thalweg_wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
 const SETTLING: Span = Span::seconds(7);
-/// How often lag is compared. Compaction or an election may come after it was last measured,
-/// and a slow worker thread takes half a minute to compact all partitions that are due.
-const LAG_ATTEMPTS: usize = 10;
 
 impl Run {
     /// Runs all end-of-run checks. The cluster must be healthy.
@@ -125,21 +121,6 @@ impl Run {
         self.until("a removed node keeps running", |run| {
             run.sim.cluster.exit_codes.get(&node) == Some(&EXIT_REMOVED)
         })
-    }
-
-    /// Checks the reports of groups, if the run's metrics are read. No client may be writing.
-    fn check_lag(&mut self) {
-        let mut result = Ok(());
-        for _ in 0..self.metrics.as_ref().map_or(0, |_| LAG_ATTEMPTS) {
-            self.advance(ACCURATE_WITHIN);
-            result = (self.metrics.iter()).try_for_each(|it| it.compare(&mut self.sim));
-            if result.is_ok() {
-                return;
-            }
-        }
-        if let Err(detail) = result {
-            self.sim.violate("a group is reported wrongly", detail);
-        }
     }
 
     fn read_everything(&mut self) -> Option<()> {

@@ -5,17 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::group_lag::Observers;
 use super::super::summaries::{read_summary, share, summary_of};
+use super::run::Run;
 use super::sim::Sim;
+use crate::broker::group_lag::ACCURATE_WITHIN;
 use crate::broker::share_lag::offsets_request;
 use crate::broker::{Message, fetch_of, name, text};
 use thalweg_base::activity::TopicLag;
 use thalweg_base::limits::LAG_TRAILING_ROWS_MAX;
 use thalweg_base::{Span, Ticks};
+use thalweg_cluster::PartitionLocation;
 use thalweg_wire::batch::{BatchHeader, Marker};
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::{GroupId, ListGroupsRequest, ListOffsetsRequest, OffsetFetchRequest};
 
 pub const CHECKED: &str = "check: lag of a group";
+pub const WRONG_REPORT: &str = "a group is reported wrongly";
+
+/// How often the check waits for the logs to be idle. A slow worker thread takes half a minute to
+/// compact all partitions that are due, and the last of them may only become due after a backoff.
+const WAITS_MAX: usize = 20;
 
 /// The interval at which a driver takes the reports.
 const READ_WAIT: Span = Span::millis(100);
@@ -46,6 +54,46 @@ struct Expected {
     /// The timestamps of last records whose own offsets a simple group has committed. Whether they
     /// count for `oldest` depends on what the coordinator has measured before.
     last_records: Vec<i64>,
+}
+
+impl Run {
+    /// Checks the reports of groups, if the run's metrics are read. No client may be writing.
+    ///
+    /// The reports must be right once no log and no leader has changed for `ACCURATE_WITHIN`.
+    pub fn check_lag(&mut self) {
+        for waits in 1..=self.metrics.as_ref().map_or(0, |_| WAITS_MAX) {
+            let before = idle_logs(&mut self.sim);
+            self.advance(ACCURATE_WITHIN);
+            let result = (self.metrics.iter()).try_for_each(|it| it.compare(&mut self.sim));
+            let Err(detail) = result else {
+                return;
+            };
+            if waits == WAITS_MAX || before.is_some() && before == idle_logs(&mut self.sim) {
+                return self.sim.violate(WRONG_REPORT, detail);
+            }
+        }
+    }
+}
+
+/// Describes each partition's leader epoch and log, or returns `None` while one is being compacted.
+fn idle_logs(sim: &mut Sim) -> Option<Vec<impl PartialEq + use<>>> {
+    let known = sim.cluster.metadata(0)?.clone();
+    let logs = known.topics().flat_map(|topic| {
+        let places = topic.partitions();
+        places.map(|place| (topic.is_internal(), place))
+    });
+    let describe = |(is_internal, place): (bool, PartitionLocation)| {
+        let leader = known.leader_of(place)?;
+        let shard = sim.cluster.owner_of(leader.0.0.into(), place)?;
+        let (replicas, stream) = (shard.parts().replicas, place.stream);
+        let log = (
+            replicas.journal.range(stream),
+            replicas.journal.stream_bytes(stream),
+        );
+        let is_idle = is_internal || replicas.compacting() != Some(stream);
+        is_idle.then_some((leader, Some(log).filter(|_| !is_internal)))
+    };
+    logs.map(describe).collect()
 }
 
 impl Metrics {

@@ -93,6 +93,12 @@ fn an_observed_run_reports_the_lag_that_its_clients_find() {
 }
 
 #[test]
+fn observed_runs_notice_a_lag_that_is_right_only_after_a_while() {
+    let outline = three_nodes(&[Feature::Metrics]);
+    check_noticed(&outline, "lag is measured late", lag::WRONG_REPORT);
+}
+
+#[test]
 fn consumers_in_racks_read_from_followers_through_all_faults() {
     check_reached(&three_nodes(&[Feature::Racks]), &racks::EVENTS[..3]);
 }
