@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use crate::admin::partition_stats::{Figures, LeaderClients, try_call};
-use crate::admin::{Admin, Partition};
+use crate::admin::{Admin, Partition, name_of};
 use crate::responses::committed_of;
 use crate::{Client, Failure, NEWEST, metadata_request, requests};
 use thalweg_wire::messages::list_groups_response::ListedGroup;
@@ -57,10 +57,12 @@ impl Admin {
     /// Returns whether some groups may have no coordinator, so that no broker lists them. It is
     /// false if the caller may not describe the internal topics.
     pub fn lacks_coordinators(&self) -> bool {
-        let request = metadata_request(GROUP_TOPICS);
+        // A request that names them would be logged as a denial for most users.
+        let request = requests::all_topics();
         let client = self.connect().ok();
         let metadata = client.and_then(|mut it| try_call(&mut it, &request, NEWEST));
         let topics = metadata.iter().flat_map(|it| &it.topics);
+        let topics = topics.filter(|it| name_of(it).is_some_and(|it| GROUP_TOPICS.contains(&it)));
         let mut partitions = topics.flat_map(|it| &it.partitions);
         partitions.any(|it| it.leader_id.0 < 0)
     }
