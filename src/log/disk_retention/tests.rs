@@ -6,6 +6,8 @@ use thalweg_wire::batch::{BatchBuilder, check_produced};
 
 const MIN_MS: i64 = 600_000;
 const MIN_AGE: Span = Span::seconds(600);
+/// A limit by which no record expires, although the timestamps begin at 0.
+const RETAINED: [(&str, &str); 1] = [("retention.ms", "2000000000000")];
 
 /// Appends batches of 2 KB to a partition, whose timestamps count up from 0.
 fn fill(world: &mut World, stream: StreamId, batches: i64) {
@@ -21,7 +23,7 @@ fn fill(world: &mut World, stream: StreamId, batches: i64) {
 
 /// Returns two partitions of which each has a single part in a sealed segment, as after a copy.
 fn copied() -> World {
-    let mut world = World::with(&[]);
+    let mut world = World::with(&RETAINED);
     [P, Q].into_iter().for_each(|it| fill(&mut world, it, 40));
     world.journal.end_segment().expect("a segment is prepared");
     world.flush();
@@ -53,7 +55,9 @@ fn request(world: &mut World, start: i64, min_ms: i64) -> i64 {
 
 fn restart(world: &mut World) {
     world.crash();
-    [P, Q].into_iter().for_each(|it| world.create(it, &[]));
+    [P, Q]
+        .into_iter()
+        .for_each(|it| world.create(it, &RETAINED));
 }
 
 /// Surveys the partitions, and returns the requests for the records up to a timestamp.
