@@ -231,12 +231,8 @@ impl Reads {
                     self.switch_waiters.push(query);
                     return None;
                 }
-                Err(PlanError::Folded(id)) => {
-                    if self.unfold_for(view, id, query) {
-                        continue;
-                    }
-                    return None;
-                }
+                Err(PlanError::Folded(id)) if self.unfold_for(view, id, query) => continue,
+                Err(PlanError::Folded(_)) => return None,
             };
             return Some(ReadDone { token, result });
         }
