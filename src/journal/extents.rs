@@ -144,7 +144,7 @@ impl Journal {
     /// Has the trimmed fronts of these streams reclaimed, instead of those of the last call. That
     /// needs free space, so it pauses while space is low.
     pub fn reclaim_trimmed(&mut self, streams: Vec<StreamId>) {
-        self.cleaner.trimmed = streams;
+        self.cleaner.trimmed.streams = streams;
     }
 
     /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.

@@ -176,8 +176,10 @@ impl Tracked {
             // An object ends only between two batches.
             let count = match partition.tier_id() {
                 Some(_) => 1,
-                None => (part.stored.0 * SLICE_SHARE / bytes.max(1)).max(1),
+                None => part.stored.0 * SLICE_SHARE / bytes.max(1),
             };
+            // A slice without an offset would be counted, but could never be requested.
+            let count = count.min(end.abs_diff(first)).max(1);
             out.extend((1..=count).map(|number| Slice {
                 end: Offset(interpolate(first, end, number, count)),
                 time: interpolate(before, time, number, count),

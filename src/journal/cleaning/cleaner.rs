@@ -29,6 +29,7 @@ use thalweg_base::{ByteCount, is_planted};
 use super::phase::{
     Cursor, Job, LiveChange, MergeMode, Phase, RewriteState, Search, Split, Victims,
 };
+use super::trimmed::Trimmed;
 
 /// Bytes read and staged at a time. Where entries are small, fewer are read: at least 16 KiB.
 pub const SLICE_BYTES: ByteCount = ByteCount::kib(128);
@@ -82,8 +83,7 @@ pub struct Cleaner {
     pub merged_bytes: u64,
     /// The round-robin cursor over streams whose parts need merging.
     pub merge_cursor: StreamId,
-    /// The streams whose trimmed fronts are to be reclaimed (`trimmed`).
-    pub trimmed: Vec<StreamId>,
+    pub trimmed: Trimmed,
     /// Entries of many streams that were read but not yet staged. Staging them together packs them
     /// densely.
     pub gathered: VecDeque<Slice>,
@@ -121,7 +121,7 @@ impl Default for Cleaner {
             unfolding: None,
             merged_bytes: 0,
             merge_cursor: StreamId(0),
-            trimmed: Vec::new(),
+            trimmed: Trimmed::default(),
             gathered: VecDeque::new(),
             gathered_bytes: 0,
             rewriting: RewriteState::Idle,

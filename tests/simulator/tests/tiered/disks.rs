@@ -10,7 +10,7 @@ use simulator::broker::{produce_of, text};
 use simulator::clients::copied::{outcome, plain};
 use simulator::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::plant::plant;
-use thalweg_base::{ByteCount, Span};
+use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::MetadataVersion;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::codes::{CLEANUP_HOLDS, DISK_RETENTION};
@@ -303,6 +303,8 @@ fn a_mark_that_no_deletion_could_reach_is_a_hold_and_keeps_the_disk_writable() {
         world.call_leader(("spared", 0), (&request, 9), |it| outcome(it).0);
     }
     write(&mut world, BATCHES_PER_DISK / 4, |now| now);
+    // Recent writes would count against the reserve.
+    world.cluster.advance(Span::seconds(5));
 
     configure(&mut world, "30", "1000");
     world.cluster.advance(Span::seconds(20));
@@ -337,8 +339,36 @@ fn nothing_is_deleted_until_all_nodes_take_requests() {
     world.until("records go", |it| deleted_batches(it, EARLIEST) > 0);
 }
 
-/// Most partitions of the new disk are a single part, which no trim frees.
-fn a_disk_is_replaced() {
+/// The partitions are stored one after the other, as in a copy, so that no trim frees a part.
+fn whole_histories_are_trimmed() {
+    let mut world = start(52, 1, &[]);
+    world.create("copied", 100, &[]);
+    for (partition, hour) in (0..100).flat_map(|it| (0..8).map(move |hour| (it, hour))) {
+        let batch = BatchBuilder::new().value(TIME + (hour - 9) * 3_600_000, &padded("", 10_000));
+        let request = produce_of("copied", partition, -1, batch.build());
+        assert_eq!(outcome(&world.cluster.call(0, &request, 9)).0, 0);
+    }
+    world.cluster.advance(Span::seconds(5));
+
+    configure(&mut world, "40", "1000");
+    world.cluster.advance(Span::seconds(300));
+
+    let deleted: i64 = (0..100)
+        .map(|it| world.offset(("copied", it), EARLIEST))
+        .sum();
+    let used = world.cluster.net.world(0).disk(ShardId::ZERO).used().0 * 100 / SMALLEST.0;
+    println!("{deleted} of 800 records are deleted, and {used} % are in use");
+    assert!(deleted < 440 && used >= 30, "too much is deleted");
+    assert!(used <= 50, "the trimmed records still take their space");
+}
+
+#[test]
+fn the_oldest_records_of_copied_partitions_are_freed_without_the_rest() {
+    whole_histories_are_trimmed();
+}
+
+#[test]
+fn each_partition_keeps_most_of_its_history_when_a_disk_is_replaced() {
     let mut scenario = Scenario::plain(&[]);
     (scenario.partitions, scenario.value_bytes) = (128, 1_500);
     let mut run = Run::start(52, scenario);
@@ -356,15 +386,10 @@ fn a_disk_is_replaced() {
 
         let kept = kept(&mut run);
         let percent = 100 * kept.iter().sum::<i64>() / before;
+        // The timestamps within a part are interpolated, and these have a gap of 20 hours.
         let least = 100 * 128 * kept.iter().min().unwrap() / before;
-        println!("{percent} % are kept, and {least} % of the shortest partition");
-        assert!(percent >= 80 && least >= 65, "too much is deleted");
+        assert!(percent >= 75 && least >= 50, "{percent} %, {least} %");
     }
-}
-
-#[test]
-fn each_partition_keeps_most_of_its_history_when_a_disk_is_replaced() {
-    a_disk_is_replaced();
 }
 
 #[test]
@@ -375,7 +400,10 @@ fn runs_at_the_marks_notice_planted_bugs() {
         Run::start(53, scenario).run();
     }
     let scenarios: [(&str, fn()); 5] = [
-        ("trimmed fronts are not reclaimed", a_disk_is_replaced),
+        (
+            "trimmed fronts are not reclaimed",
+            whole_histories_are_trimmed,
+        ),
         ("a full disk concerns its whole node", || {
             run(&[], |it| (it.nodes, it.disks) = (1, vec![1, 3]));
         }),
