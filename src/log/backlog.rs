@@ -220,7 +220,7 @@ impl Lookup<'_> {
 
 /// Returns the timestamp at which a batch begins. The index has only its largest one, which can be
 /// hours later. That remains if the header has a delete horizon instead, or is damaged.
-fn first_time(head: &EntryHead, prefix: &[u8]) -> WallMs {
+pub fn first_time(head: &EntryHead, prefix: &[u8]) -> WallMs {
     let header = BatchHeader::parse(prefix).ok().filter(|it| {
         it.base_offset == head.first.0
             && it.timestamp_type() == TimestampType::CreateTime

@@ -89,7 +89,7 @@ pub mod test_world;
 mod tests;
 
 pub use admit::RecordCheck;
-pub use backlog::{Backlog, BacklogQuery};
+pub use backlog::{Backlog, BacklogQuery, first_time};
 pub use compaction::{MapCapacity, Round, keys_in};
 pub use compaction_holds::CompactionHold;
 pub use compactor::{Compactor, Worked};

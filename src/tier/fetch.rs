@@ -9,11 +9,16 @@ use bytes::Bytes;
 use super::downloads::Need;
 use super::format::Chunk;
 use super::locate::{ChunkPlace, Located};
-use super::tiering::Tiering;
+use super::tiering::{Tiering, state_of};
 use thalweg_base::{Ticks, WallMs};
 use thalweg_journal::{EntryHead, Index, Slice, StreamId, Term};
-use thalweg_log::{Aborted, Backlog, Isolation, LogError, Offset, Partitions, ReadPlan};
+use thalweg_log::{
+    Aborted, Backlog, Isolation, LogError, Offset, Partitions, ReadPlan, first_time,
+};
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader};
+
+/// The committed offsets of a partition whose times are kept.
+const BATCH_TIMES_MAX: usize = 32;
 
 /// How the batches of a fetch may be divided into slices.
 #[derive(Clone, Copy, Debug)]
@@ -148,8 +153,8 @@ impl Tiering {
         RemoteRead::Batches(response.slices, aborted)
     }
 
-    /// Adds what the object store has to the result of `Partitions::backlog`. The age of a remote
-    /// record is that of the newest one in its object.
+    /// Adds what the object store has to the result of `Partitions::backlog`. Until its batch has
+    /// been read, a remote record has the age of the newest one in its object.
     pub fn complete_backlog(
         &mut self,
         stream: StreamId,
@@ -171,11 +176,41 @@ impl Tiering {
         if backlog.records_end == Some(local_start) {
             backlog.records_end = Some(loaded.index.records_end().max(backlog.start));
         }
-        let mut spans = loaded.index.spans_from(backlog.start);
-        let first = spans.find(|span| span.object.time_max > 0);
+        let spans = loaded.index.spans_from(backlog.start);
+        let first = spans.copied().find(|span| span.object.time_max > 0);
         let first = first.filter(|_| backlog.records_end != Some(backlog.start));
-        backlog.oldest = first.map(|span| WallMs(span.object.time_max));
+        backlog.oldest = first.map(|span| {
+            let time = self.batch_time(stream, backlog.start.max(span.first), now);
+            time.unwrap_or(WallMs(span.object.time_max))
+        });
         Some(backlog)
+    }
+
+    /// Returns the time at which the batch with `offset` of a loaded partition begins, or else
+    /// starts to read it. The result is kept, because a stopped group asks for it again and again.
+    fn batch_time(&mut self, stream: StreamId, offset: Offset, now: Ticks) -> Option<WallMs> {
+        let known = &self.partitions[&stream].loaded()?.batch_times;
+        if let Some((_, time)) = known.iter().find(|it| it.0 == offset) {
+            return Some(*time);
+        }
+        let bytes = match self.locate(stream, offset, now) {
+            Located::Chunk(it) => self.downloads.cache.chunk(it.id, &it.footer, it.index),
+            Located::NeedsFooter(_) => None,
+            Located::Pending | Located::Missing(_) | Located::Journal => return None,
+        };
+        let Some(bytes) = bytes else {
+            self.want(stream, offset, Need::Chunk, now);
+            return None;
+        };
+        let (header, place) = batches_of(&bytes).find(|it| end_of(&it.0) > offset)?;
+        let batch = slice_of(stream, &header, end_of(&header), bytes.slice(place));
+        let time = Some(first_time(&batch.head, &batch.payload)).filter(|it| it.0 >= 0);
+        let known = &mut state_of(&mut self.partitions, stream)
+            .loaded_mut()?
+            .batch_times;
+        known.truncate(BATCH_TIMES_MAX - 1);
+        known.push_front((offset, time?));
+        time
     }
 }
 

@@ -1,6 +1,6 @@
 //! What a leader knows about its partition's objects, and when it lists them again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::key::{Object, Rank, StartMarker, partition_prefix};
 use super::listing::Listing;
 use super::load::Place;
 use super::locate::{MISSING_RETRY_WAIT, Part, Unreadable};
-use thalweg_base::{Span, Ticks, is_planted};
+use thalweg_base::{Span, Ticks, WallMs, is_planted};
 use thalweg_log::{Leadership, Offset};
 use thalweg_runtime::store::{ObjectBody, StoreOp};
 
@@ -49,6 +49,8 @@ pub(super) struct Loaded {
     pub unreadable: BTreeMap<Part, Unreadable>,
     /// The missing range that was logged last, by its end, and when.
     pub logged_missing: Option<(Offset, Ticks)>,
+    /// The times of the batches at which groups stand, newest first.
+    pub batch_times: VecDeque<(Offset, WallMs)>,
 }
 
 impl Loaded {
@@ -70,6 +72,7 @@ impl Loaded {
             expired_at: None,
             unreadable: BTreeMap::new(),
             logged_missing: None,
+            batch_times: VecDeque::new(),
         }
     }
 

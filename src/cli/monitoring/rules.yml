@@ -53,7 +53,9 @@ groups:
             Its partitions may keep only their newest records, and the disk may fill. Look for other
             files on it. `thalweg cluster status` names the cause.
       - alert: ThalwegObjectStoreFailing
-        expr: max by (job, instance) (thalweg_cleanup_held{reason="remote_store"}) == 1
+        expr: >-
+          max by (job, instance)
+          (thalweg_cleanup_held{reason=~"remote_store|remote_conflict|remote_read_only"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::Failure;
-use thalweg_client::{Retry, shown};
+use thalweg_client::{Retry, explain_wait, shown};
 use thalweg_log::{Offset, TierId};
 use thalweg_runtime::store::{StoreError, StoreOp, StoreOutput};
 use thalweg_store::{Bucket, Store};
@@ -215,8 +215,15 @@ impl Catalog {
     fn retry<T>(
         &self,
         action: &str,
-        attempt: impl FnMut() -> Result<T, StoreError>,
+        mut attempt: impl FnMut() -> Result<T, StoreError>,
     ) -> Result<T, Failure> {
+        let attempt = || {
+            explain_wait(&format!(
+                "no response to a request to {action} {}",
+                self.url
+            ));
+            attempt()
+        };
         let result = Retry::within(RETRY_TIMEOUT).on_error(attempt, |_| true);
         result.map_err(|error| Failure::try_again(format!("cannot {action} {}: {error}", self.url)))
     }

@@ -101,17 +101,15 @@ fn lag_counts_remote_records_from_the_log_start() {
     world.restart();
     let mut observer = Observer::default();
 
-    world.until("the lag is reported", |world| {
+    world.until("the lag has the age of the first record", |world| {
         observer.read(world.cluster.net.world(0));
-        observer.reports_of("g").any(|it| !it.lags.is_empty())
+        let mut lags = observer.reports_of("g").flat_map(|it| &it.lags);
+        lags.any(|it| it.oldest.map(|it| it.0) == Some(oldest))
     });
 
-    let lag = &observer.reports_of("g").next().unwrap().lags[0];
-    assert_eq!(lag.records, 80);
-    // The age of a remote record is that of the newest one in its object.
-    let object_time = world.data_objects(FIRST)[0].1.time_max;
-    assert_eq!(lag.oldest.map(|it| it.0), Some(object_time));
-    assert!(object_time >= oldest);
+    let mut lags = observer.reports_of("g").flat_map(|it| &it.lags);
+    assert!(lags.all(|it| it.records == 80));
+    assert!(world.data_objects(FIRST)[0].1.time_max > oldest);
 }
 
 #[test]
