@@ -126,6 +126,8 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.stop",
     "thalweg.shard.tick",
     "thalweg.tier",
+    "thalweg.tier.abandon",
+    "thalweg.tier.loaded",
     "thalweg.tier.locate",
     "thalweg.tier.store",
     "thalweg.txn",

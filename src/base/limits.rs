@@ -385,9 +385,6 @@ pub const PEEKS_IN_FLIGHT_MAX: usize = 256;
 pub const PEEKED_PREFIX_BYTES: u32 = 64;
 pub const PEEKED_PREFIXES_MAX: usize = 8 * PEEKS_IN_FLIGHT_MAX;
 
-/// The pause before a lag query is repeated whose leader had to read from its disk.
-pub const LAG_RETRY_WAIT: Span = Span::millis(100);
-
 /// Maximum requests in flight to other shards, not counting delayed fetches. Above it, the shard
 /// stops reading from its connections.
 pub const MESH_CALLS_MAX: usize = 4_096;

@@ -24,7 +24,8 @@ impl RemotePartition {
 }
 
 fn is_of_conflicts(request: &DeletionRequest) -> bool {
-    matches!(request.cause, Cause::Abandon(_, it) if it.what == Abandoned::Conflicting && !it.is_dry_run)
+    let deletes = |it: Abandon| it.what == Abandoned::Conflicting && !it.is_dry_run;
+    matches!(request.cause, Cause::Abandon(_, it) if deletes(it))
 }
 
 impl Tiering {
@@ -93,7 +94,7 @@ impl Tiering {
         thalweg_base::warn!(
             topic = &*loaded.topic,
             partition = loaded.partition,
-            "an operator has abandoned {} objects with records that the log lacks, which are deleted",
+            "an operator has abandoned {} objects whose records the log lacks; they are deleted",
             obsolete.len()
         );
         self.deletions.obsolete[0].extend(obsolete);

@@ -38,8 +38,8 @@ pub(super) struct Listing {
 impl Resolver {
     pub fn resolve(self, keys: &[(String, u64)]) -> Listing {
         let parsed = keys.iter().filter_map(|it| Object::parse(&it.0, it.1));
-        let own = (self.leadership.id, self.place.partition);
-        let mut objects = Vec::from_iter(parsed.filter(|it| (it.0, it.1) == own).map(|it| it.2));
+        let place = (self.leadership.id, self.place.partition);
+        let mut objects = Vec::from_iter(parsed.filter(|it| (it.0, it.1) == place).map(|it| it.2));
         let is_untrimmed = |it: &&Object| it.end() > self.local_start && !it.is_inferred();
         let untrimmed = objects.iter().filter(is_untrimmed).copied().collect();
         let all = objects.iter().chain(&self.known);

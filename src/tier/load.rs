@@ -211,7 +211,7 @@ impl Tiering {
         self.request_listing(stream, true, now);
     }
 
-    /// Repeats a first load that has failed. A loaded partition works on, and a tick lists it again.
+    /// Repeats a first load that has failed. A loaded partition works on until the next tick.
     fn retry_load(&mut self, leadership: Leadership, now: Ticks) {
         let partition = state_of(&mut self.partitions, leadership.stream);
         if partition.loaded.is_some() {

@@ -180,8 +180,8 @@ impl Tiering {
             };
             let is_complete = listed.len() < LISTED_MAX;
             // Other keys, such as the folder objects of a copying tool, are not ours to delete.
-            let own = (listed.into_iter()).filter(|it| Object::parse(&it.0, it.1).is_some());
-            Ok(Response::Keys(own.map(|it| it.0).collect(), is_complete))
+            let parsed = (listed.into_iter()).filter(|it| Object::parse(&it.0, it.1).is_some());
+            Ok(Response::Keys(parsed.map(|it| it.0).collect(), is_complete))
         };
         (self.store).start_parsed((Purpose::ListTombstone, pass.is_retry), op, now, parse);
         pass.in_flight += 1;

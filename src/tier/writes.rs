@@ -1,7 +1,8 @@
 //! Rule 7: a PUT counts only once the identity object, and then the new object, have been read.
 //!
 //! The URL can lead to another store at any time, as after an unmount or a change of DNS. The
-//! identity shows that it leads to the cluster's bucket now, and the object that it did for the PUT.
+//! identity shows that it leads to the cluster's bucket now, and the object that the PUT has
+//! reached it.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -74,6 +74,4 @@ step_js_types() { "$CACHE/browser/node_modules/.bin/tsc" --project tests/browser
 step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings && check_programs; }
 
 # Most runs make no release build, so only this shows that the code compiles without the tests' hooks.
-check_programs() { # options for cargo
-    cargo clippy "${LINT_OPTIONS[@]}" -p thalweg -p loadgen "$@" -- -D warnings
-}
+check_programs() { cargo clippy "${LINT_OPTIONS[@]}" -p thalweg -p loadgen -- -D warnings; }

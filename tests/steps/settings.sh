@@ -42,7 +42,6 @@ size() { # by default, with --long
 : "${RELEASED_BEFORE:=dc720419}" # and of the one before it
 : "${RELEASED_THIRD:=32f8b9c7}"  # and of the third
 : "${RELEASED_SECOND:=6786e400}" # and of the second
-: "${RELEASED_FIRST:=255ef760}"  # and of the first, which had no clusters
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${CHANGED_SECONDS:=420}" # the budget that changed paths may add to a run of CI

@@ -202,4 +202,26 @@ impl Cleaner {
             }
         }
     }
+
+    /// Starts to relocate the next partly trimmed part, if there is space.
+    pub fn relocate_trimmed(&mut self, context: &mut Context<'_>) {
+        while !self.trimmed.streams.is_empty()
+            && self.trimmed.has_space(context.writer)
+            && let Some(stream) = self.trimmed.streams.pop()
+        {
+            if let Some(merge) = self.rest_of_oldest_part(stream, context.writer) {
+                return self.merge(merge, context);
+            }
+        }
+    }
+
+    fn rest_of_oldest_part(&self, id: StreamId, writer: &Writer) -> Option<Merge> {
+        let stream = writer.catalog.streams.get(id)?;
+        let part = stream.parts.first()?;
+        let is_due = part.first < stream.first
+            && part.older.is_none()
+            && self.is_settled(part, writer.replay_from())
+            && !self.exempt.contains(&id);
+        Merge::of(id, &stream.parts[..1], MergeMode::Relocate).filter(|_| is_due)
+    }
 }

@@ -3,16 +3,13 @@
 //! A part keeps its space until all of it is trimmed. That costs about a segment if the streams
 //! were written side by side. But a replica is copied one stream after the other, so a single part
 //! can hold a stream's whole history, and no trim frees anything. The rest of such a part is
-//! relocated, as in `merging`, which leaves all of the old part dead.
+//! relocated by `merging`, which leaves all of the old part dead.
 
 use crate::entry::StreamId;
 use crate::files::next::Need;
 use crate::write::pressure::DeadLimit;
 use crate::write::writer::Writer;
 use thalweg_base::{Span, Ticks};
-
-use super::cleaner::{Cleaner, Context};
-use super::phase::{Merge, MergeMode};
 
 /// Relocation waits for the sorter while the dead bytes exceed their limit by 1/16 of the payload.
 const DEAD_AHEAD_SHARE: u64 = 16;
@@ -28,32 +25,8 @@ pub struct Trimmed {
     waits_since: Option<Ticks>,
 }
 
-impl Cleaner {
-    /// Starts to relocate the next partly trimmed part, if there is space.
-    pub fn relocate_trimmed(&mut self, context: &mut Context<'_>) {
-        while !self.trimmed.streams.is_empty()
-            && self.trimmed.has_space(context.writer)
-            && let Some(stream) = self.trimmed.streams.pop()
-        {
-            if let Some(merge) = self.rest_of_oldest_part(stream, context.writer) {
-                return self.merge(merge, context);
-            }
-        }
-    }
-
-    fn rest_of_oldest_part(&self, id: StreamId, writer: &Writer) -> Option<Merge> {
-        let stream = writer.catalog.streams.get(id)?;
-        let part = stream.parts.first()?;
-        let is_due = part.first < stream.first
-            && part.older.is_none()
-            && self.is_settled(part, writer.replay_from())
-            && !self.exempt.contains(&id);
-        Merge::of(id, &stream.parts[..1], MergeMode::Relocate).filter(|_| is_due)
-    }
-}
-
 impl Trimmed {
-    fn has_space(&mut self, writer: &Writer) -> bool {
+    pub fn has_space(&mut self, writer: &Writer) -> bool {
         let payload_bytes = writer.catalog.totals.live.payload_bytes();
         let ahead = (payload_bytes / DEAD_AHEAD_SHARE).max(writer.settings.segment_bytes.0);
         let tolerated = DeadLimit::tolerated_bytes(payload_bytes, writer.may_sort);

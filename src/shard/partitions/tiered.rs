@@ -233,8 +233,8 @@ impl ReplicaManager {
                 self.delete_below(reply, part, before, until, out);
             }
             PartitionQuery::Abandon(abandon) if is_tiered() => {
-                let place = (reply, self.acks.add_search(reply, part.place));
-                self.await_ticket(place, until, out, |tiering, log, until, now| {
+                let index = self.acks.add_search(reply, part.place);
+                self.await_ticket(reply, index, until, out, |tiering, log, until, now| {
                     tiering.abandon(part.stream, (abandon, until), log, now)
                 });
             }
@@ -274,7 +274,7 @@ impl ReplicaManager {
         until: Ticks,
         out: &mut Outbox,
     ) {
-        self.await_ticket((reply, index), until, out, |tiering, log, until, now| {
+        self.await_ticket(reply, index, until, out, |tiering, log, until, now| {
             tiering.delete_records(stream, (end, until), log, now)
         });
     }
@@ -282,7 +282,8 @@ impl ReplicaManager {
     /// Completes a part of a reply once the deletion that `request` starts has ended.
     fn await_ticket(
         &mut self,
-        (reply, index): (ReplyId, usize),
+        reply: ReplyId,
+        index: usize,
         until: Ticks,
         out: &mut Outbox,
         request: impl FnOnce(&mut Tiering, &mut Partitions, Ticks, Ticks) -> Requested,

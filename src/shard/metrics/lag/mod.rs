@@ -29,14 +29,17 @@ use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use crate::view::BrokerView;
 use thalweg_base::activity::Activity;
-use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_RETRY_WAIT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
-use thalweg_base::{Now, Ticks};
+use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
+use thalweg_base::{Now, Span, Ticks};
 use thalweg_journal::{ChangedStreams, Generation};
 use thalweg_log::{Backlog, BacklogQuery};
 
 use changes::{Changes, Leader};
 use group_state::TrackedGroups;
 use slice::{Cursor, Slice};
+
+/// The pause before a query is repeated whose leader had to read from its disk.
+const RETRY_WAIT: Span = Span::millis(100);
 
 /// The lag of one shard's groups. It is created when metrics first have a reader.
 #[derive(Debug)]
@@ -74,7 +77,7 @@ impl SentSlice {
     }
 
     fn repeats_at(&self) -> Option<Ticks> {
-        let at = self.sent_at + LAG_RETRY_WAIT;
+        let at = self.sent_at + RETRY_WAIT;
         let is_useful = self.slice.is_answered() && self.slice.is_loading();
         (is_useful && at < self.deadline).then_some(at)
     }

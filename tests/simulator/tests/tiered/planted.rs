@@ -157,8 +157,8 @@ fn records_are_deleted_before_tiering() {
     );
 }
 
-/// All nodes return to a backup, and so to a leader epoch below that of the abandoned objects. Those
-/// must stay in the bucket, as a leader of 0.5.0 leaves them.
+/// All nodes return to a backup, and so to a leader epoch below that of the abandoned objects.
+/// Those must stay in the bucket, as a leader of 0.5.0 leaves them.
 fn offsets_are_reused() {
     let mut world = World::with_remote_records(30, 3, 10);
     let backup = Vec::from_iter((0..3).map(|node| world.cluster.snapshot_disks(node)));

@@ -285,7 +285,7 @@ impl World {
         response.topics[0].partitions[0].low_watermark
     }
 
-    /// Returns the error code of `thalweg tier abandon`, and the end of the records that it concerns.
+    /// Returns the error code of `thalweg tier abandon`, and the end of its records.
     #[track_caller]
     pub fn try_abandon(&mut self, place: Place<'_>, abandon: Abandon) -> (i16, i64) {
         let mut request = delete_records_of(place, 0);
