@@ -6,6 +6,7 @@
 
 use crate::files::next::Need;
 use crate::format::group::UNIT;
+use crate::sorting::policy::packed_savings;
 use crate::write::pressure::{DeadLimit, SpaceWait};
 use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::DiskSpace;
@@ -151,7 +152,9 @@ impl Journal {
         let payload_bytes = writer.catalog.totals.live.payload_bytes();
         let tolerated = DeadLimit::tolerated_bytes(payload_bytes, writer.may_sort);
         let dead = writer.sealed_dead_bytes().saturating_sub(tolerated);
-        let reclaimable = dead + files.obsolete_bytes() + files.recycled_bytes();
+        // Like any rewrite, packing needs free space.
+        let packed = packed_savings(writer) * u64::from(!files.is_space_low());
+        let reclaimable = dead + packed + files.obsolete_bytes() + files.recycled_bytes();
         let opened = writer
             .catalog
             .segments

@@ -10,6 +10,7 @@ use crate::format::group::UNIT;
 use crate::format::pages::{Footer, RunRecord};
 use crate::format::sorted::{FOOTER_AT, SortedHeader};
 use crate::index::catalog::{Catalog, Segment};
+use crate::index::totals::indexed_row_bytes;
 use crate::read::ranges::DIRECT_BYTES_MIN;
 use crate::write::pressure::DeadLimit;
 use crate::write::writer::Writer;
@@ -30,6 +31,9 @@ const REEXAMINED_SHARE: u64 = 8;
 /// An idle open segment is sealed for sorting only if its mean scattered run has 1/2048 of a
 /// segment: 64 KiB. Otherwise a load that comes in bursts would get short runs for good.
 const IDLE_RUN_SHARE: u64 = 2048;
+
+/// A packed row takes about 1/4 of the bytes of another.
+const PACKED_ROW_SHARE: u64 = 4;
 
 /// Why a segment is sorted. Waste goes first, because producers need its space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +113,24 @@ impl Rules {
         let whole = segment.file_bytes(self.segment_bytes);
         (whole.saturating_sub(sorted_length(segment)) * 1024 / whole) as u16
     }
+}
+
+/// Estimates the bytes of index that packing will save in the segments that are due for sorting.
+/// With small entries, that is a third of their space.
+pub fn packed_savings(writer: &Writer) -> u64 {
+    if !writer.packs_rows || !writer.may_sort {
+        return 0;
+    }
+    let rules = Rules::of(writer);
+    let is_due = |it: &&Segment| match rules.possible_reason(it) {
+        Some(Reason::Waste) => true,
+        Some(Reason::Scatter) => rules.sorts_scattered,
+        None => false,
+    };
+    let unsorted = (writer.catalog.segments.values()).filter(|it| it.sorted.is_none());
+    let rows: u64 = unsorted.filter(is_due).map(|it| it.live_rows).sum();
+    let row_bytes = indexed_row_bytes(&None);
+    rows * (row_bytes - row_bytes / PACKED_ROW_SHARE)
 }
 
 /// Returns whether the segment has lost no part since it was measured.
