@@ -15,6 +15,12 @@ use super::security_table::{OF_LISTENER, SecurityDefinition};
 /// A misspelling has at most this many wrong characters, and at most one in five.
 const EDITS_MAX: usize = 3;
 
+/// The keys that people write with one of `TIME_UNITS` instead of their own.
+const RETENTION_KEYS: [&str; 2] = ["log.retention.ms", "offsets.retention.minutes"];
+const TIME_UNITS: [&str; 11] = [
+    "ms", "secs", "seconds", "mins", "minutes", "hrs", "hours", "days", "weeks", "months", "years",
+];
+
 /// Returns why this broker cannot give the protection that a setting asks for, and what to do.
 pub fn unsupported(name: &str, value: &str) -> Option<&'static str> {
     let value = value.trim();
@@ -91,6 +97,17 @@ pub fn misspelled(name: &str, value: &str) -> Option<String> {
     if let Some(key) = broker_key_keeping_more(&written, value) {
         return Some(key.name.to_owned());
     }
+    match written.rsplit_once('.') {
+        // A limit by size only deletes more.
+        Some(("log.retention", "kb" | "mb" | "gb" | "size")) => return None,
+        Some((key, unit)) if TIME_UNITS.contains(&unit) => {
+            let mut keys = RETENTION_KEYS.into_iter();
+            if let Some(meant) = keys.find(|it| it.rsplit_once('.').is_some_and(|it| it.0 == key)) {
+                return Some(meant.to_owned());
+            }
+        }
+        _ => {}
+    }
     let nearest = BrokerKey::nearest(name)?;
     let meant = BrokerKey::find(&nearest).map_or(nearest.as_str(), |key| key.name);
     let is_near = is_near(&written, meant) || meant.strip_suffix(".name") == Some(&written);
@@ -139,6 +156,12 @@ mod tests {
         for (setting, expected) in [
             ("log.retention.hour=-1", "log.retention.hours"),
             ("log.retention.days=30", "log.retention.ms"),
+            ("log.retention.seconds=2592000", "log.retention.ms"),
+            ("offsets.retention.hours=720", "offsets.retention.minutes"),
+            (
+                "offsets.retention.ms=2592000000",
+                "offsets.retention.minutes",
+            ),
             ("log-retention-mss=30d", "log.retention.ms"),
             ("KAFKA_LOG_RETENTION_HOURS=720", "log.retention.hours"),
             ("retention.ms=-1", "log.retention.ms"),
@@ -171,6 +194,7 @@ mod tests {
             "log.cleaner.enabled=true",
             "log.retention.hour=168",
             "log.retention.byte=5",
+            "log.retention.gb=5",
             "retention.ms=60000",
             "retention.bytes=1GB",
             "listener=PLAINTEXT://:9092",

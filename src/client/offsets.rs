@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::groups::Offsets;
 use crate::{Admin, Cluster, Failure, LATEST, Round, requests, responses};
+use thalweg_wire::ErrorCode;
 
 /// Kafka's isolation levels, with their wire values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +65,11 @@ impl OffsetLookup {
             };
             for listed in responses::offsets(&reply) {
                 let number = listed.index;
-                let what = format!("{} partition {number}", cluster.topic);
+                let mut what = format!("{} partition {number}", cluster.topic);
+                if listed.code == ErrorCode::OffsetNotAvailable.code() {
+                    what += " has a new leader, or waits for the object store (see 'thalweg \
+                             cluster status')";
+                }
                 if !round.note_code(cluster.connector(), listed.code, &what)? {
                     continue;
                 }

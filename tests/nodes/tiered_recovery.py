@@ -9,8 +9,8 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 from tiered_harness import TieredCluster, overrides
@@ -178,16 +178,15 @@ def interrupted_restore(node: Node) -> None:
 
 
 def main(thalweg: str, folder: str) -> None:
-    def run(case: Callable[[Node], None]) -> None:
-        with Node(thalweg, f"{folder}/{case.__name__}") as node:
-            node.await_ready()
-            case(node)
-
-    # The cases mostly wait for ticks.
     cases = [restore_on_trial_and_for_good, replaced_disk, incomplete_copy_of_the_bucket,
              interrupted_restore]
-    with ThreadPoolExecutor(len(cases)) as pool:
-        list(pool.map(run, cases))
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(Node(thalweg, f"{folder}/{it.__name__}")) for it in cases]
+        for node in nodes:
+            node.await_ready()
+        # The cases mostly wait for ticks.
+        with ThreadPoolExecutor(len(cases)) as pool:
+            list(pool.map(lambda case, node: case(node), cases, nodes))
 
 
 main(*sys.argv[1:])

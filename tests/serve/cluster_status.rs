@@ -296,13 +296,12 @@ fn the_check_and_the_console_name_a_mistyped_bucket() {
     let command =
         |broker: &Broker, line: &str| run(&format!("{line} --bootstrap-server {}", broker.address));
     let broker = start("bucket");
-    let created = command(
-        &broker,
-        "topic create t --config remote.storage.enable=true",
-    );
-    assert_eq!(created.0, Some(0), "{created:?}");
-    let has_identity = || scratch.path("bucket").join("identity").exists();
-    wait_for("the identity object", || has_identity().then_some(()));
+    for line in ["create t", "alter t --config remote.storage.enable=true"] {
+        assert_eq!(command(&broker, &format!("topic {line}")).0, Some(0));
+    }
+    // A topic that is tiered later stores a marker, once the metadata has the bucket's identity.
+    let has_marker = || std::fs::read_dir(scratch.path("bucket")).is_ok_and(|it| it.count() > 1);
+    wait_for("the first marker", || has_marker().then_some(()));
     assert_eq!(command(&broker, "cluster status --wait 60s").0, Some(0));
     assert_eq!(broker.stop().0, Some(0));
 

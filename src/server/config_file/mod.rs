@@ -252,9 +252,16 @@ fn dropped_protection(config: &BrokerConfig, key: &str, value: &str) -> Option<S
 }
 
 fn near_miss(written: &str, meant: &str) -> String {
+    // A key that is only renamed could turn 30 days into 30 ms.
+    let unit = match meant.rsplit('.').next() {
+        Some("ms") => ". That key counts milliseconds, so convert the value",
+        Some("minutes") => ". That key counts minutes, so convert the value",
+        Some("hours") => ". That key counts hours, so convert the value",
+        _ => "",
+    };
     format!(
         "unknown key '{}', without which the broker may protect less; write '{meant}', or remove \
-         it",
+         it{unit}",
         visible(written)
     )
 }

@@ -179,8 +179,9 @@ fn check_lost(
         Some(format!(
             "{name} was '{former}' at the last start and is not set now, so its default would \
              delete {loss}. Start with the former configuration, or set {name}={former} in the \
-             file, a variable or --override. To accept the default, start once with \
-             {name}={default}"
+             file, --override or the variable KAFKA_{}. To accept the default, start once with \
+             {name}={default}",
+            name.replace('.', "_").to_ascii_uppercase()
         ))
     }));
     if !refusals.is_empty() {
