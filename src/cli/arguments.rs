@@ -119,7 +119,7 @@ pub enum Command {
         after_help = "Example:\n  thalweg mirror run --from kafka:9092 --to localhost:9092"
     )]
     Mirror(Mirror),
-    /// Read the bucket of tiered storage after all disks are lost: list, restore.
+    /// Recover the topics of tiered storage after a loss: list, restore, abandon.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg tier list --url s3://bucket/prefix"

@@ -159,8 +159,8 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         if name.starts_with("cluster set-aside ") {
             continue;
         }
-        // Kafka has no mirror appends; `tests/nodes/tiered_commands.py` runs this command.
-        if name == "tier restore" {
+        // Kafka has neither extension; `tests/nodes/tiered_recovery.py` runs these commands.
+        if name.starts_with("tier ") {
             continue;
         }
         // Match a table row, or the arguments of a long-running command.
@@ -175,6 +175,8 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         let decoding = ["commit-undecoded", "-format", "-schema", "-message"];
         flags.retain(|flag| name != "consume" || !decoding.iter().any(|it| flag.ends_with(it)));
         flags.retain(|flag| *flag != "schema-registry");
+        // It sends the requests of the other resets; `tests/console/routes.rs` runs it.
+        flags.retain(|flag| *flag != "from-file");
         for flag in flags {
             let flag = format!("--{flag}");
             let has_flag = |row: &&str| row.split([' ', '"']).any(|word| word == flag);
