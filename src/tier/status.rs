@@ -251,8 +251,9 @@ fn describe_missing(loaded: &Loaded) -> Option<String> {
     let Loaded { prefix, topic, .. } = loaded;
     Some(format!(
         "The offsets {first} to {last} of {name} are missing or damaged in the object store, so \
-         consumers get CORRUPT_MESSAGE there. Restore the objects below {prefix}/, which needs no \
-         restart. If they are lost, see 'thalweg tier abandon {topic} --missing'."
+         consumers get CORRUPT_MESSAGE there; the log names any others. Check that the store \
+         lists the objects below {prefix}/, and restore them, which needs no restart. If they are \
+         lost, see 'thalweg tier abandon {topic} --missing'."
     ))
 }
 

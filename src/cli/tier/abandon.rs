@@ -65,9 +65,10 @@ fn report(options: &Abandon, ends: &BTreeMap<i32, i64>) -> String {
             .to_owned(),
         (false, true) => "Their objects are deleted, and these partitions move again.".to_owned(),
         (false, false) => format!(
-            "The bucket has records below END that these logs lack. Save them first with 'thalweg \
-             tier restore {topic} --to NAME'. If another cluster uses this bucket, they are its \
-             records.\nNothing was changed: add --execute to delete their objects."
+            "The bucket's last objects, up to END, have records that these logs lack. Save them \
+             first with 'thalweg tier restore {topic} --to NAME'. If another cluster uses this \
+             bucket, they are its records.\nNothing was changed: add --execute to delete only \
+             those objects."
         ),
     };
     format!("{table}\n{outcome}")

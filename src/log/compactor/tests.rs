@@ -446,7 +446,7 @@ fn records_are_not_compacted_before_the_min_compaction_lag() {
 #[test]
 fn a_batch_whose_records_would_take_too_much_memory_stays_as_it_is() {
     let mut log = Compacted::new(&[]);
-    log.world = World::with(&[]);
+    log.world = World::with(&[("compression.validation.enable", "false")]);
     let zeros = vec![0; BATCH_BYTES_MAX.as_usize()];
     let bomb = BatchBuilder::new().codec(Codec::Zstd).record(NewRecord {
         timestamp: BEGIN_MS,

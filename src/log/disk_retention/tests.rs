@@ -99,6 +99,8 @@ fn a_request_deletes_once_and_only_after_the_minimum_age() {
 #[test]
 fn a_restart_does_not_end_the_minimum_age() {
     let mut world = copied();
+    // Recovery would not find an empty segment, and would take the one before it for the open one.
+    fill(&mut world, Q, 20);
 
     restart(&mut world);
 

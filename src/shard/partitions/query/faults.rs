@@ -102,8 +102,14 @@ impl ReplicaManager {
             let message = "has not reached the object store yet";
             faults.push(Fault::new("remote_store_unverified", message, TEST_STORE));
         }
-        let message = "has a fault in the object store";
-        let fault = |(hold, text): (Hold, String)| Fault::new(hold.reason(), message, text);
+        let fault = |(hold, text): (Hold, String)| {
+            let message = match hold {
+                Hold::Missing => "lacks records in the object store",
+                Hold::Conflict | Hold::ReadOnly => "may not write to the object store",
+                _ => "has a fault in the object store",
+            };
+            Fault::new(hold.reason(), message, text)
+        };
         faults.extend(holds.into_iter().map(fault));
         ShardFaults { faults, damaged }
     }
