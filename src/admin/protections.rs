@@ -100,7 +100,7 @@ pub fn misspelled(name: &str, value: &str) -> Option<String> {
     match written.rsplit_once('.') {
         // A limit by size only deletes more.
         Some(("log.retention", "kb" | "mb" | "gb" | "size")) => return None,
-        Some((key, unit)) if TIME_UNITS.contains(&unit) => {
+        Some((key, unit)) if TIME_UNITS.contains(&unit) && BrokerKey::find(&written).is_none() => {
             let mut keys = RETENTION_KEYS.into_iter();
             if let Some(meant) = keys.find(|it| it.rsplit_once('.').is_some_and(|it| it.0 == key)) {
                 return Some(meant.to_owned());

@@ -38,7 +38,8 @@ impl Cluster {
     }
 
     /// Returns the node's acknowledged batches that `frame` tells it to truncate, although the
-    /// leader has not deleted them.
+    /// leader has not deleted them. A follower does not restore the epochs that an earlier release
+    /// has forgotten, so it copies their batches again if both other nodes have them.
     pub(super) fn acknowledged_beyond(
         &mut self,
         index: usize,
@@ -54,9 +55,17 @@ impl Cluster {
                 continue;
             }
             let from = start.max(end).max(world.facts(stream).log_start).0;
+            let history = world.partitions.stored_history(stream);
+            let known_from = history.and_then(|it| Some(it.epochs.first()?.1.0));
+            let others = (0..3)
+                .filter(|it| *it != index)
+                .map(|it| &self.nodes[it].world);
+            let ends = others.map(|it| it.partitions.contains(stream).then(|| it.end(stream)));
+            let copied_end = known_from.min(ends.min().flatten()).unwrap_or(0);
             for (offset, _, record) in self.contents(index, stream) {
                 let is_acked = self.acked.get(&(stream, offset)) == Some(&record);
-                found.extend((is_acked && offset >= from).then_some((stream, offset)));
+                let must_stay = offset >= from.max(copied_end);
+                found.extend((is_acked && must_stay).then_some((stream, offset)));
             }
         }
         found
