@@ -507,8 +507,8 @@ fn a_query_of_very_many_partitions_is_decoded_and_encoded_off_thread() {
     assert_eq!(turns.run_jobs(), 1, "the reply");
     (0..10).for_each(|_| turns.turn(&[]));
 
-    // The replies of one turn go out in one send.
-    assert_eq!(turns.sent, [other, one]);
+    // A query of offsets starts only when the earlier replies have been sent.
+    assert_eq!(turns.sent, [other, one, one]);
 }
 
 #[test]
@@ -525,7 +525,7 @@ fn a_batch_is_recompressed_off_thread_and_only_its_connection_waits() {
     assert_eq!(turns.run_jobs(), 1, "the batch");
     (0..10).for_each(|_| turns.turn(&[]));
 
-    assert_eq!(turns.sent, [other, one]);
+    assert_eq!(turns.sent, [other, one, one]);
     let stored = BatchBuilder::new().codec(Codec::Zstd);
     let stored = stored.value(1_760_000_000_000, b"x").build();
     turns.turn(&[(other, frame(&produce_of("t", 0, -1, stored), 9))]);

@@ -64,6 +64,11 @@ impl Run {
         for waits in 1..=self.metrics.as_ref().map_or(0, |_| WAITS_MAX) {
             let before = idle_logs(&mut self.sim);
             self.advance(ACCURATE_WITHIN);
+            // The nodes also report the sizes of internal topics, which `idle_logs` leaves out.
+            let nodes = (self.metrics.iter()).try_for_each(|it| it.compare_nodes(&mut self.sim));
+            if nodes.is_err() && waits < WAITS_MAX {
+                continue;
+            }
             let result = (self.metrics.iter()).try_for_each(|it| it.compare(&mut self.sim));
             let Err(detail) = result else {
                 return;
