@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::downloads::Need;
 use super::format::Chunk;
+use super::index::Span;
 use super::locate::{ChunkPlace, Located};
 use super::tiering::{Tiering, state_of};
 use thalweg_base::{Ticks, WallMs};
@@ -153,8 +154,8 @@ impl Tiering {
         RemoteRead::Batches(response.slices, aborted)
     }
 
-    /// Adds what the object store has to the result of `Partitions::backlog`. Until its batch has
-    /// been read, a remote record has the age of the newest one in its object.
+    /// Adds what the object store has to the result of `Partitions::backlog`. A record that cannot
+    /// be read has the age of the newest one in its object.
     pub fn complete_backlog(
         &mut self,
         stream: StreamId,
@@ -179,38 +180,45 @@ impl Tiering {
         let spans = loaded.index.spans_from(backlog.start);
         let first = spans.copied().find(|span| span.object.time_max > 0);
         let first = first.filter(|_| backlog.records_end != Some(backlog.start));
-        backlog.oldest = first.map(|span| {
-            let time = self.batch_time(stream, backlog.start.max(span.first), now);
-            time.unwrap_or(WallMs(span.object.time_max))
-        });
+        backlog.oldest = first.and_then(|span| self.batch_time(stream, span, backlog.start, now));
         Some(backlog)
     }
 
-    /// Returns the time at which the batch with `offset` of a loaded partition begins, or else
-    /// starts to read it. The result is kept, because a stopped group asks for it again and again.
-    fn batch_time(&mut self, stream: StreamId, offset: Offset, now: Ticks) -> Option<WallMs> {
+    /// Returns the time at which the span's batch at or after `from` begins, or `None` while that
+    /// is being read. The result is kept, because the lag of a stopped group is queried again.
+    fn batch_time(
+        &mut self,
+        stream: StreamId,
+        span: Span,
+        from: Offset,
+        now: Ticks,
+    ) -> Option<WallMs> {
+        let (offset, newest) = (from.max(span.first), WallMs(span.object.time_max));
         let known = &self.partitions[&stream].loaded()?.batch_times;
         if let Some((_, time)) = known.iter().find(|it| it.0 == offset) {
             return Some(*time);
         }
         let bytes = match self.locate(stream, offset, now) {
             Located::Chunk(it) => self.downloads.cache.chunk(it.id, &it.footer, it.index),
-            Located::NeedsFooter(_) => None,
-            Located::Pending | Located::Missing(_) | Located::Journal => return None,
+            Located::NeedsFooter(_) | Located::Pending => None,
+            Located::Missing(_) | Located::Journal => return Some(newest),
         };
         let Some(bytes) = bytes else {
             self.want(stream, offset, Need::Chunk, now);
-            return None;
+            return self.is_store_failing(now).then_some(newest);
         };
-        let (header, place) = batches_of(&bytes).find(|it| end_of(&it.0) > offset)?;
-        let batch = slice_of(stream, &header, end_of(&header), bytes.slice(place));
-        let time = Some(first_time(&batch.head, &batch.payload)).filter(|it| it.0 >= 0);
+        let batch = batches_of(&bytes).find(|it| end_of(&it.0) > offset);
+        let time = batch.map(|(header, place)| {
+            let batch = slice_of(stream, &header, end_of(&header), bytes.slice(place));
+            first_time(&batch.head, &batch.payload)
+        });
+        let time = time.filter(|it| it.0 >= 0).unwrap_or(newest);
         let known = &mut state_of(&mut self.partitions, stream)
             .loaded_mut()?
             .batch_times;
         known.truncate(BATCH_TIMES_MAX - 1);
-        known.push_front((offset, time?));
-        time
+        known.push_front((offset, time));
+        Some(time)
     }
 }
 
