@@ -93,7 +93,7 @@ impl Partitions {
         }
     }
 
-    /// Sets `log.retention.disk.min.ms`, and finds the segments that have been stored for so long.
+    /// Sets `log.retention.disk.min.ms`, and finds the segments that are at least that old.
     ///
     /// The journal keeps the result. Without it, a restart would leave no proof of any segment's
     /// age, and a disk could fill while the minimum age passes again.

@@ -124,7 +124,7 @@ fn the_rows_of_a_preview_are_committed_as_they_are_or_not_at_all() {
     assert_eq!(committed(), ["9"]);
 
     let (back, earliest) = (preview(json!({"shift": -2})), preview(json!("earliest")));
-    // So many rows exceed the limit of other bodies.
+    // A body of 2,000 rows is larger than other routes accept, but a reset must accept it.
     let repeated = json!({"rows": vec![&back["rows"][0]; 2_000], "execute": true});
     assert_eq!([&back, &repeated].map(|it| apply(it).status), [200; 2]);
     assert_eq!(apply(&earliest).json["error"]["code"], "preview_outdated");

@@ -6,7 +6,7 @@ pub const FLUSH_MESSAGES: &str = "flush.messages";
 pub const FLUSH_MS: &str = "flush.ms";
 /// Kafka's default for both keys.
 const UNLIMITED: i64 = i64::MAX;
-/// The ConfigSource of a value that nobody has set.
+/// Kafka's `ConfigSource.DEFAULT_CONFIG` in DescribeConfigs: the key has its built-in default.
 const DEFAULT_SOURCE: i8 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
