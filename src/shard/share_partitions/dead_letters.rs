@@ -3,8 +3,6 @@
 //! Each share partition has at most one batch in flight. A failed write is retried, and its records
 //! stay in the archiving state meanwhile, even across a crash.
 
-use std::collections::BTreeMap;
-
 use crate::message::{
     AcquireError, DeadLetterBatch, DeadLetterRecord, FetchedPart, Message, Results, ShareMessage,
 };
@@ -15,24 +13,18 @@ use thalweg_base::limits::SHARE_READ_BYTES;
 use thalweg_base::{Span, Ticks};
 use thalweg_log::{LogError, Offset};
 use thalweg_shares::{ArchivingRange, ShareResponse};
-use thalweg_wire::batch::{BatchError, records};
 
+use super::copies::{Copies, CopySearch};
 use super::{Key, SharePartitionManager};
 
 /// The maximum number of dead letters per batch.
 const LETTERS_MAX: i64 = 500;
-/// The size of copied keys and values at which a batch is closed. The limit of the dead-letter
-/// topic may shorten it further.
-const COPIED_BYTES: usize = 256 << 10;
-/// The decompression limit per source batch. Records beyond it are reported without a copy.
-const UNPACKED_BYTES: usize = 16 << 20;
 /// The delay before a failed dead-letter write is retried.
 const RETRY_BACKOFF: Span = Span::seconds(1);
 /// The delay before records that are being loaded from the object store are read again.
 const LOADING_BACKOFF: Span = Span::millis(200);
-
-/// A record's key and value.
-type Copied = (Option<bytes::Bytes>, Option<bytes::Bytes>);
+/// The pause between two steps of a search for copies, in which the shard serves its clients.
+const SEARCH_PAUSE: Span = Span::millis(1);
 
 /// The in-flight dead-letter write and retry time of one share partition.
 #[derive(Debug, Default)]
@@ -67,7 +59,7 @@ impl SharePartitionManager {
         state.dlq.in_flight = Some((token, range));
         self.dlq_writes.insert(token, key.clone());
         if !copies {
-            return self.send_dead_letters(key, token, &BTreeMap::new(), turn);
+            return self.send_dead_letters(key, token, &Copies::new(), turn);
         }
         turn.read_log(token, key.1, Offset(range.first), SHARE_READ_BYTES);
     }
@@ -90,8 +82,14 @@ impl SharePartitionManager {
         };
         let read = parts.into_iter().next().map(|(_, result)| result);
         let read = read.unwrap_or(Err(LogError::UnknownPartition));
-        let error = match copies_in(read, range) {
-            Ok(copies) => return self.send_dead_letters(&key, token, &copies, turn),
+        let error = match search_in(read, range) {
+            Ok(search) => {
+                self.dlq_searches.push_back((token, search));
+                if self.dlq_searches.len() == 1 {
+                    self.continue_copy_search(turn);
+                }
+                return;
+            }
             Err(error) => error,
         };
         self.dlq_writes.remove(&token);
@@ -105,13 +103,25 @@ impl SharePartitionManager {
         }
     }
 
-    fn send_dead_letters(
-        &mut self,
-        key: &Key,
-        token: Token,
-        copies: &BTreeMap<i64, Copied>,
-        turn: &mut Turn,
-    ) {
+    /// Takes a step of the oldest search. The others wait, so that only one decoder has memory.
+    pub(super) fn continue_copy_search(&mut self, turn: &mut Turn) {
+        let Some((token, mut search)) = self.dlq_searches.pop_front() else {
+            return;
+        };
+        match self.range_in_flight(token).map(|it| search.step(it)) {
+            None => drop(self.dlq_writes.remove(&token)),
+            Some(false) => self.dlq_searches.push_front((token, search)),
+            Some(true) => {
+                let key = self.dlq_writes[&token].clone();
+                self.send_dead_letters(&key, token, &search.copies, turn);
+            }
+        }
+        if !self.dlq_searches.is_empty() {
+            self.alarm.set(Some(turn.now.ticks + SEARCH_PAUSE), turn);
+        }
+    }
+
+    fn send_dead_letters(&mut self, key: &Key, token: Token, copies: &Copies, turn: &mut Turn) {
         let config = self.config.of(&key.0).dead_letters.as_ref();
         let Some(state) = self.partitions.get(key) else {
             return;
@@ -182,67 +192,28 @@ impl SharePartitionManager {
     }
 }
 
-/// Returns the copies that a read has found, shortening `range` to what it covers.
+/// Returns the search for copies in what a read has found, shortening `range` to what it covers.
 ///
 /// # Errors
 /// The records exist, but cannot be read now.
-fn copies_in(
+fn search_in(
     read: Result<FetchedPart, LogError>,
     range: &mut ArchivingRange,
-) -> Result<BTreeMap<i64, Copied>, LogError> {
+) -> Result<CopySearch, LogError> {
     match read {
         Ok(fetched) if fetched.batches.is_empty() && fetched.is_remote => Err(LogError::Remote),
         // A new leader's high watermark may be behind records that were delivered.
         Ok(fetched) if fetched.batches.is_empty() && fetched.plan.until.0 <= range.first => {
             Err(LogError::EndNotKnown)
         }
-        Ok(fetched) => Ok(copies_of(&fetched, range)),
+        Ok(fetched) => Ok(CopySearch::new(&fetched, range)),
         Err(
             LogError::OffsetOutOfRange { start: next, .. }
             | LogError::RemoteMissing { end: next, .. },
         ) if next.0 > range.first => {
             range.last = range.last.min(next.0 - 1);
-            Ok(BTreeMap::new())
+            Ok(CopySearch::default())
         }
         Err(error) => Err(error),
     }
-}
-
-/// Returns the keys and values in `range` by offset, shortening `range` to fit one batch.
-fn copies_of(fetched: &FetchedPart, range: &mut ArchivingRange) -> BTreeMap<i64, Copied> {
-    let mut copies = BTreeMap::new();
-    let mut bytes = 0;
-    let warn = |error: &BatchError| {
-        thalweg_base::warn!(
-            ?error,
-            "dead letters lack their copies: the batch cannot be read"
-        );
-    };
-    range.last = range.last.min(fetched.plan.until.0 - 1).max(range.first);
-    for batch in &fetched.batches {
-        let Ok(found) = records(&batch.payload, UNPACKED_BYTES).inspect_err(warn) else {
-            continue;
-        };
-        for record in found.map_while(|it| it.inspect_err(warn).ok()) {
-            if record.offset > range.last {
-                return copies;
-            }
-            if record.offset < range.first {
-                continue;
-            }
-            if bytes >= COPIED_BYTES {
-                range.last = record.offset - 1;
-                return copies;
-            }
-            let size = |part: &Option<bytes::Bytes>| part.as_ref().map_or(0, bytes::Bytes::len);
-            bytes += size(&record.key) + size(&record.value);
-            copies.insert(record.offset, (record.key, record.value));
-        }
-    }
-    if fetched.has_more()
-        && let Some(batch) = fetched.batches.last()
-    {
-        range.last = range.last.min(batch.head.end().0 - 1).max(range.first);
-    }
-    copies
 }

@@ -11,12 +11,13 @@
 //! persist the acknowledgements. Start reading at `SharePartitionManager::on_request`.
 
 mod acquire;
+mod copies;
 mod dead_letters;
 mod pending_fetch;
 mod start_offset;
 mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::config::groups::SharePartitionConfig;
@@ -31,6 +32,7 @@ use thalweg_journal::StreamId;
 use thalweg_log::{LogError, OffsetSpec};
 use thalweg_shares::{ShareConfig, ShareError, ShareResponse};
 
+use copies::CopySearch;
 use pending_fetch::{PendingFetch, Stage};
 use state::SharePartitionState;
 
@@ -57,6 +59,8 @@ pub struct SharePartitionManager {
     requests: IdMap<Token, Key>,
     /// In-flight dead-letter writes.
     dlq_writes: IdMap<Token, Key>,
+    /// Those of them that still search for their copies, oldest first.
+    dlq_searches: VecDeque<(Token, CopySearch)>,
     alarm: Alarm,
 }
 
@@ -75,6 +79,7 @@ impl SharePartitionManager {
             reads: IdMap::default(),
             requests: IdMap::default(),
             dlq_writes: IdMap::default(),
+            dlq_searches: VecDeque::new(),
             alarm: Alarm::new(Timer::ShareLocks),
         }
     }
@@ -319,6 +324,7 @@ impl SharePartitionManager {
         if !self.alarm.take_due(now) {
             return;
         }
+        self.continue_copy_search(turn);
         let keys: Vec<Key> = self.partitions.keys().cloned().collect();
         for key in keys {
             let Some(state) = self.partitions.get_mut(&key) else {

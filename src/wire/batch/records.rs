@@ -107,8 +107,7 @@ pub fn marks(batch: &Bytes, bytes_max: usize) -> Result<Marks, BatchError> {
 impl Marks {
     /// Returns the number of decompressed bytes consumed so far.
     pub fn walked(&self) -> usize {
-        let begun = self.records.limit.saturating_sub(self.records.budget);
-        begun.saturating_sub(self.rest)
+        self.records.walked().saturating_sub(self.rest)
     }
 
     /// Skips the rest of the last record, up to `until` bytes in total. Returns false if that limit
@@ -139,6 +138,11 @@ impl Iterator for Marks {
 }
 
 impl Records {
+    /// Returns the decompressed bytes of the records that were begun so far.
+    pub fn walked(&self) -> usize {
+        self.limit.saturating_sub(self.budget)
+    }
+
     fn next_by<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, BatchError>,

@@ -3,6 +3,7 @@
 use super::configs::{BROKER, SET};
 use super::shares::{Member, REJECT, RELEASE, one, produce, start};
 use super::*;
+use thalweg_wire::batch::Codec;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 const GROUP: i8 = 32;
@@ -228,4 +229,25 @@ fn the_dead_letters_after_a_deleted_record_keep_their_values() {
     });
 
     assert_eq!(copied, [0, 6, 7]);
+}
+
+#[test]
+fn a_dead_letter_from_the_end_of_a_batch_that_decompresses_to_20_mib_keeps_its_value() {
+    let (mut broker, mut a) = start(1);
+    enable_dlq(&mut broker);
+    let copies = "errors.deadletterqueue.copy.record.enable";
+    set(&mut broker, copies, "true");
+    let (large, mut batch) = (vec![0; 1 << 20], BatchBuilder::new().codec(Codec::Zstd));
+    for _ in 0..20 {
+        batch = batch.value(0, &large);
+    }
+    let request = produce_of("t", 0, -1, batch.value(0, b"last").build());
+    broker.call(a.socket, &request, 9);
+    assert_eq!(a.values(&mut broker, &[]).len(), 21);
+
+    assert_eq!(a.acknowledge(&mut broker, &[(20, 20, REJECT)]), 0);
+    broker.advance(Span::seconds(3));
+
+    let expected = (Some(b"last".to_vec()), rejected(20));
+    assert_eq!(letters(&mut broker), [expected]);
 }
