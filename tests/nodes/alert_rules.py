@@ -151,6 +151,16 @@ def case(changes: dict[str, float | Rate], firing: dict[int, list[str]]) -> dict
     }
 
 
+def coordinator_change() -> dict:
+    """A scrape within the delay finds the lag on no node. The alert fires on time all the same."""
+    due = FAULT_MINUTE + 5
+    changed = case({LAG: 310}, {due - 1: [], due: ["GroupLagging"]})
+    for series in changed["input_series"]:
+        if series["series"] == labelled(LAG, "thalweg", "a"):
+            series["values"] = series["values"].replace("290 310 310", "290 310 stale")
+    return changed
+
+
 def main(thalweg: str, folder: str) -> None:
     rules, tests = Path(folder, "thalweg-rules.yml"), Path(folder, "tests.json")
     rules.write_bytes(subprocess.check_output([thalweg, "metrics", "rules"]))
@@ -159,6 +169,7 @@ def main(thalweg: str, folder: str) -> None:
     for alert, fault in FAULTS:
         due = FAULT_MINUTE + fault.minutes
         cases.append(case(fault.series, {due - 1: [], due: [alert]}))
+    cases.append(coordinator_change())
     tests.write_text(json.dumps(
         {"rule_files": [rules.name], "evaluation_interval": "1m", "tests": cases}))
     example = Path(folder, "example.yml")

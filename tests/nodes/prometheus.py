@@ -280,6 +280,7 @@ def check_slow_consumer(thalweg: str, folder: Path) -> None:
         def has_fired() -> bool:
             states = states_after_reading()
             assert states, "the alert was reset"
+            assert server.labels("thalweg_group_lag_seconds", "group"), "the series has a gap"
             return states == ["firing"]
 
         await_equal("GroupLagging", states_after_reading, ["pending"])

@@ -89,7 +89,8 @@ groups:
   - name: thalweg-consumers
     rules:
       - alert: ThalwegGroupLagging
-        expr: max by (job, group, topic) (thalweg_group_lag_seconds) > 300
+        # No node reports a group while its coordinator changes, which must not restart the delay.
+        expr: max by (job, group, topic) (last_over_time(thalweg_group_lag_seconds[2m])) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
