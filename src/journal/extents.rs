@@ -3,10 +3,11 @@
 
 use thalweg_base::{ByteCount, Span, Ticks, is_planted};
 
+use super::cleaning::merging::SPREAD_MAX;
 use super::cleaning::recount::later_parts;
 use super::entry::{Index, StreamId};
 use super::error::JournalError;
-use super::format::group::Kind;
+use super::format::group::{Kind, UNIT};
 use super::index::catalog::Segment;
 use super::index::parts::Part;
 use super::index::segment::IndexEntry;
@@ -20,6 +21,10 @@ use super::write::pressure::DeadLimit;
 const TOLERATED_SHARE: u64 = 10;
 /// The oldest parts of streams that were written side by side are in this many segments.
 const TOLERATED_SEGMENTS: u64 = 2;
+/// Moves end 1/20 of the disk below its mark, because a copy is followed by its checkpoints.
+const MARK_MARGIN_SHARE: u64 = 20;
+/// What no rewrite frees of a sorted file: its two headers, and the unused ends of five pages.
+const SORTED_OVERHEAD_BYTES: u64 = 2 * UNIT as u64 + 5 * UNIT as u64 / 2;
 
 /// Whether a part of a stream can be rewritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +100,7 @@ impl Journal {
             let retained = |bytes| (u128::from(bytes) * left as u128 / all.max(1) as u128) as u64;
             let stored = part.bytes.saturating_add(u64::from(part.rows) * row_bytes);
             let is_sealed = part.segment != self.writer.open_segment();
-            let is_reclaimable = is_sealed && part.older.is_none();
+            let is_reclaimable = is_sealed && part.spread() <= SPREAD_MAX;
             extent.bytes.0 = retained(part.bytes);
             RetainedExtent {
                 extent,
@@ -116,22 +121,23 @@ impl Journal {
         old.map_or(0, |segment| segment.number)
     }
 
-    /// Returns the bytes until the disk reaches the mark of `set_disk_mark`, if both are known. Low
-    /// space counts as the mark, since records are deleted then too.
+    /// Returns the bytes that moves may add below the mark of `set_disk_mark`, if it and the free
+    /// space are known. Low space counts as the mark, since records are deleted then too.
     pub fn bytes_to_mark(&self) -> Option<ByteCount> {
-        let (space, percent) = self.disk_space().zip(self.writer.mark_percent)?;
+        let (space, _) = self.disk_space().zip(self.writer.mark_percent)?;
         if is_planted("balancing ignores the marks") {
             return Some(space.total);
         }
-        let at_mark = (space.free_at(percent)).max(self.writer.files.low_space_bytes());
-        Some(ByteCount(space.usable.0.saturating_sub(at_mark.0)))
+        let kept_free = self.writer.free_at_mark().0 + space.total.0 / MARK_MARGIN_SHARE;
+        Some(ByteCount(space.usable.0.saturating_sub(kept_free)))
     }
 
     /// Returns the dead bytes that stay even at the mark, until the entries beside them go.
     pub fn tolerated_dead_bytes(&self) -> ByteCount {
-        let payload_bytes = self.writer.catalog.totals.live.payload_bytes();
-        let limit = DeadLimit::tolerated_bytes(payload_bytes, self.writer.may_sort);
-        ByteCount(limit.min(self.writer.sealed_dead_bytes()))
+        let totals = self.writer.catalog.totals;
+        let limit = DeadLimit::tolerated_bytes(totals.live.payload_bytes(), self.writer.may_sort);
+        let overhead = totals.sorted_files * SORTED_OVERHEAD_BYTES;
+        ByteCount(limit.max(overhead).min(self.writer.sealed_dead_bytes()))
     }
 
     /// Returns the sum of `RetainedExtent::trimmed` that is not worth a relocation.
@@ -142,7 +148,7 @@ impl Journal {
     }
 
     /// Has the trimmed fronts of these streams reclaimed, instead of those of the last call. That
-    /// needs free space, so it pauses while space is low.
+    /// needs free space, so it pauses while the disk is full.
     pub fn reclaim_trimmed(&mut self, streams: Vec<StreamId>) {
         self.cleaner.trimmed.streams = streams;
     }

@@ -7,7 +7,7 @@
 use crate::files::next::Need;
 use crate::format::group::UNIT;
 use crate::sorting::policy::packed_savings;
-use crate::write::pressure::{DeadLimit, SpaceWait};
+use crate::write::pressure::SpaceWait;
 use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::DiskSpace;
 
@@ -46,12 +46,16 @@ pub struct SpaceReport {
     pub disk: DiskSpace,
     /// The usable space below which the reserve is near.
     pub low: ByteCount,
+    /// Whether there is no space for the rewrites that reclaim trimmed fronts.
+    pub is_full: bool,
     /// The present length of the journal's files. `disk` is from the last query.
     pub files: ByteCount,
     /// The bytes of them that are freed or reused without the deletion of an entry.
     pub reclaimable: ByteCount,
     /// The size of the segments that were opened in the last seconds.
     pub recent: ByteCount,
+    /// The payload bytes of all entries that were appended since the journal was opened.
+    pub appended: ByteCount,
 }
 
 impl SpaceReport {
@@ -60,9 +64,11 @@ impl SpaceReport {
         Self {
             disk,
             low: ByteCount(0),
+            is_full: false,
             files: ByteCount(0),
             reclaimable: ByteCount(0),
             recent: ByteCount(0),
+            appended: ByteCount(0),
         }
     }
 }
@@ -134,6 +140,11 @@ impl Journal {
     pub fn survey(&mut self) {
         self.cleaner.schedule_check();
         self.writer.files.survey();
+        // Records are deleted twice a second there, so the sorter cannot wait for the next `sort`.
+        if self.writer.mark_percent.is_some() && self.writer.is_above_mark() {
+            let exempt = &self.cleaner.exempt_segments;
+            self.sorter.continue_survey(exempt, &mut self.writer);
+        }
     }
 
     /// Returns the result of the last free-space query, or `None` before the first completes.
@@ -149,25 +160,20 @@ impl Journal {
     /// Returns the state of the disk, or `None` before the first free-space query completes.
     pub fn space_report(&self, now: Ticks) -> Option<SpaceReport> {
         let (writer, files) = (&self.writer, &self.writer.files);
-        let payload_bytes = writer.catalog.totals.live.payload_bytes();
-        let tolerated = DeadLimit::tolerated_bytes(payload_bytes, writer.may_sort);
-        let dead = writer.sealed_dead_bytes().saturating_sub(tolerated);
+        let dead = writer.sealed_dead_bytes() - self.tolerated_dead_bytes().0;
         // Like any rewrite, packing needs free space.
         let packed = packed_savings(writer) * u64::from(!files.is_space_low());
         let reclaimable = dead + packed + files.obsolete_bytes() + files.recycled_bytes();
-        let opened = writer
-            .catalog
-            .segments
-            .values()
-            .rev()
-            .map_while(|it| it.opened_at);
+        let opened = (writer.catalog.segments.values().rev()).map_while(|it| it.opened_at);
         let recent = opened.take_while(|at| now.since(*at) < RECENT_SPAN).count() as u64;
         Some(SpaceReport {
             disk: files.space()?,
             low: files.low_space_bytes(),
+            is_full: self.lacks_space_for_rewrites(),
             files: self.disk_usage().total(),
             reclaimable: ByteCount(reclaimable),
             recent: ByteCount(recent * writer.settings.segment_bytes.0),
+            appended: ByteCount(writer.activity.total_bytes()),
         })
     }
 

@@ -12,6 +12,9 @@ use thalweg_journal::{Journal, SpaceReport};
 
 /// A step frees 1/100 of the disk, and more only to keep up with the writes.
 const STEP_SHARE: u64 = 100;
+/// That more is this multiple of the payloads since the last step, as small batches take up to
+/// three times their size.
+const WRITES_FACTOR: u64 = 3;
 /// The reserve and the writes in progress lower the mark to no less than this.
 const LOWERED_MARK_PERCENT_MIN: u64 = 60;
 const ESTIMATES: usize = 4;
@@ -78,6 +81,8 @@ pub struct DiskPlanner {
     reports: BTreeMap<ShardId, (DiskReport, Ticks)>,
     /// The last estimates of the bytes that the journals can use, newest first, by file system.
     capacities: BTreeMap<u64, [u64; ESTIMATES]>,
+    /// The sum of `SpaceReport::appended` at the last plan, by file system.
+    appended: BTreeMap<u64, u64>,
 }
 
 /// The sum of the reports of one file system.
@@ -88,8 +93,8 @@ struct Disk {
     /// The free bytes at the mark, and those that producers need in any case.
     wanted: u64,
     needed: u64,
-    /// The bytes that were written in the last seconds.
-    recent: u64,
+    /// The payload bytes that were appended since the last plan. Relocations do not count.
+    appended: u64,
     /// The space of deleted records that is freed only with the records beside them.
     tolerated: u64,
     ages: RecordAges,
@@ -164,10 +169,12 @@ impl DiskPlanner {
         let estimates = self.capacities.entry(id).or_insert([capacity; ESTIMATES]);
         estimates.rotate_right(1);
         estimates[0] = capacity;
+        let appended: u64 = sum_of(|it| it.appended.0);
+        let before = self.appended.insert(id, appended).unwrap_or(appended);
         let mut ages = RecordAges::default();
         reports.iter().for_each(|it| ages.add(&it.ages));
         // The journal needs free space to reclaim trimmed fronts.
-        let fronts = ages.reclaimable_bytes * u64::from(usable >= low.0);
+        let fronts = ages.reclaimable_bytes * u64::from(!reports.iter().any(|it| it.space.is_full));
         let dead: u64 = reports.iter().map(|it| it.tolerated_dead_bytes).sum();
         let needed = (low.0 + recent).min(disk.free_at(LOWERED_MARK_PERCENT_MIN).0);
         Some(Disk {
@@ -175,7 +182,7 @@ impl DiskPlanner {
             free: estimates.iter().max()? - files + sum_of(|it| it.reclaimable.0) + fronts,
             wanted: disk.free_at(percent).0.max(needed),
             needed,
-            recent,
+            appended: appended.saturating_sub(before),
             tolerated: dead + ages.trimmed_bytes - fronts,
             ages,
         })
@@ -201,7 +208,7 @@ impl Disk {
         let step_bytes = match is_planted("one estimate decides a whole deletion") {
             // As if the records took half of their space.
             true => least + 2 * to_delete,
-            false => least + to_delete.min(self.recent),
+            false => least + to_delete.min(WRITES_FACTOR * self.appended),
         };
         let moved = tiered.cutoff(excess + least, any_time);
         let step = DiskStep {

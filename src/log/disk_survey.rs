@@ -132,8 +132,8 @@ impl Tracked {
         waits.is_some_and(|(_, since)| now.since(since) >= REFUSAL_WAIT)
     }
 
-    /// Looks up the timestamp at the log start, if the oldest part is divided. The index is loaded
-    /// only once, because an earlier start serves too.
+    /// Looks up the timestamp at the log start, if the oldest part is divided. An earlier start
+    /// serves until the index is loaded.
     fn find_start(&mut self, partition: &Partition, journal: &mut Journal) {
         let (stream, start) = (partition.stream, partition.local_start);
         let oldest = journal.oldest_extent(stream).map_or(0, |it| it.0.bytes.0);
@@ -145,7 +145,7 @@ impl Tracked {
             self.start = Some((start, head.time_max));
             false
         });
-        if self.start.is_none() {
+        if self.start.is_none_or(|it| it.0 != start) {
             journal.load_index(stream, start.into());
         }
     }
@@ -180,9 +180,13 @@ impl Tracked {
             };
             // A slice without an offset would be counted, but could never be requested.
             let count = count.min(end.abs_diff(first)).max(1);
+            // A pause within the part makes every interpolated timestamp too new. So the first piece
+            // has that of its first record, which is looked up again after each deletion.
+            let is_start = count > 1 && self.start.is_some_and(|it| it.0.0 == first);
+            let passed = |number| if is_start && number == 1 { 0 } else { number };
             out.extend((1..=count).map(|number| Slice {
                 end: Offset(interpolate(first, end, number, count)),
-                time: interpolate(before, time, number, count),
+                time: interpolate(before, time, passed(number), count),
                 bytes: part.stored.0 / count,
             }));
             before = time;

@@ -32,7 +32,7 @@ const MERGED_PARTS: usize = 4;
 const MERGED_SHARE: u64 = 8;
 /// The maximum number of segments that merged parts span. Unfolding needs a footer page, a read and
 /// a part for each.
-const SPREAD_MAX: u32 = 256;
+pub const SPREAD_MAX: u32 = 256;
 /// While segments await cleaning, at most 1/64 of a segment is merged between two cleanings.
 const TURN_SHARE: u64 = 64;
 /// Streams examined per turn.
@@ -219,7 +219,7 @@ impl Cleaner {
         let stream = writer.catalog.streams.get(id)?;
         let part = stream.parts.first()?;
         let is_due = part.first < stream.first
-            && part.older.is_none()
+            && part.spread() <= SPREAD_MAX
             && self.is_settled(part, writer.replay_from())
             && !self.exempt.contains(&id);
         Merge::of(id, &stream.parts[..1], MergeMode::Relocate).filter(|_| is_due)

@@ -11,7 +11,7 @@ pub mod cleaner;
 pub mod phase;
 pub mod recount;
 
-mod merging;
+pub mod merging;
 mod rewriting;
 mod split;
 mod sweep;

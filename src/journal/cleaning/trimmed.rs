@@ -39,6 +39,6 @@ impl Trimmed {
         let waits = writer.exceeded_limit().is_some()
             && dead > tolerated.max(self.lasting_dead_bytes) + ahead;
         self.waits_since = waits.then(|| self.waits_since.unwrap_or(writer.now));
-        writer.files.has_prepared(Need::Data) && !writer.files.is_space_low() && !waits
+        writer.files.has_prepared(Need::Data) && !waits
     }
 }

@@ -42,6 +42,13 @@ pub fn frees_enough(segment: &Segment, writer: &Writer) -> bool {
     dead > live / PRESSURE_DEAD_SHARE + split_bytes(segment, writer)
 }
 
+/// Padding, footers and checkpoints limit how dense a segment can get, so a half-live segment would
+/// be cleaned forever. So would one whose states fill the space that it frees.
+fn is_mostly_dead(segment: &Segment, writer: &Writer) -> bool {
+    let whole = segment.file_bytes(writer.settings.segment_bytes);
+    2 * segment.live_bytes + split_bytes(segment, writer) < whole
+}
+
 /// Returns an upper bound on the stream states that are staged when the segment's folded parts are
 /// split. With many producers, they can exceed the segment.
 fn split_bytes(segment: &Segment, writer: &Writer) -> u64 {
@@ -83,9 +90,7 @@ impl Cleaner {
         let sparse = sparsest.live_bytes < whole / ALWAYS_CLEAN_BELOW_ONE_IN;
         let much_is_dead =
             found.segments >= SEALED_MIN && found.dead_bytes > found.file_bytes / DEAD_SHARE;
-        // Padding, footers and checkpoints limit how dense a segment can get, so a half-live
-        // segment would be cleaned forever.
-        let wasteful = much_is_dead && sparsest.live_bytes < whole / 2;
+        let wasteful = much_is_dead && is_mostly_dead(sparsest, writer);
         let is_pressed = writer.exceeded_limit().is_some()
             && sparsest.number <= self.last_change.segment
             && frees_enough(sparsest, writer);

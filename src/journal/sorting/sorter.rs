@@ -121,9 +121,11 @@ impl Sorter {
     pub fn continue_survey(&mut self, exempt: &BTreeSet<u32>, writer: &mut Writer) {
         let (now, rules) = (writer.now, Rules::of(writer));
         let (open, replay_from) = (writer.open_segment(), writer.replay_from());
-        // Neither retention nor compaction is waited for when producers need the space.
-        let is_urgent = rules.limit.is_some() && writer.files.is_space_low();
-        let is_full = is_urgent && !writer.files.has_prepared(Need::Data);
+        // Neither retention nor compaction is waited for when producers need the space, or records
+        // would be deleted for it.
+        let is_urgent = rules.limit.is_some() && writer.is_above_mark();
+        let is_low = is_urgent && writer.files.is_space_low();
+        let is_full = is_low && !writer.files.has_prepared(Need::Data);
         let mut is_idle = false;
         let survey = &mut self.survey;
         let slice = survey.scan.next_slice(&mut writer.catalog);

@@ -59,6 +59,8 @@ impl DeadLimit {
 pub struct Activity {
     /// The payload bytes of the entries that were appended after `since`.
     pub appended_bytes: u64,
+    /// Those that were appended before it.
+    earlier_bytes: u64,
     since: Ticks,
     pub is_idle: bool,
 }
@@ -67,15 +69,21 @@ impl Activity {
     pub fn new(now: Ticks) -> Self {
         Self {
             appended_bytes: 0,
+            earlier_bytes: 0,
             since: now,
             is_idle: false,
         }
     }
 
+    pub fn total_bytes(&self) -> u64 {
+        self.earlier_bytes + self.appended_bytes
+    }
+
     /// Decides whether the journal is idle. Call every few seconds.
     pub fn observe(&mut self, now: Ticks, segment_bytes: ByteCount) {
         if self.appended_bytes > segment_bytes.0 / IDLE_SHARE {
-            *self = Self::new(now);
+            self.earlier_bytes += std::mem::take(&mut self.appended_bytes);
+            self.since = now;
         }
         self.is_idle = now.since(self.since) >= IDLE_SPAN;
     }

@@ -264,12 +264,26 @@ impl Writer {
 
     /// Returns the limit on dead bytes, if the sealed segments together exceed it.
     pub fn exceeded_limit(&self) -> Option<DeadLimit> {
-        let (space, low) = (self.files.space(), self.files.low_space_bytes());
-        let marked = space.zip(self.mark_percent);
-        let low = marked.map_or(low, |(it, mark)| low.max(it.free_at(mark)));
-        let limit = DeadLimit::of(space, low, self.activity.is_idle)?;
+        let limit = DeadLimit::of(
+            self.files.space(),
+            self.free_at_mark(),
+            self.activity.is_idle,
+        )?;
         let payload_bytes = self.catalog.totals.live.payload_bytes();
         (limit.is_exceeded(self.sealed_dead_bytes(), payload_bytes)).then_some(limit)
+    }
+
+    /// Returns the usable space at `mark_percent`. Low space counts as a mark too.
+    pub fn free_at_mark(&self) -> ByteCount {
+        let (low, marked) = (
+            self.files.low_space_bytes(),
+            self.files.space().zip(self.mark_percent),
+        );
+        marked.map_or(low, |(it, mark)| low.max(it.free_at(mark)))
+    }
+
+    pub fn is_above_mark(&self) -> bool {
+        (self.files.space()).is_some_and(|it| it.usable < self.free_at_mark())
     }
 
     /// Returns the bytes of the sealed segments' files that no entry and no stream state needs.

@@ -52,6 +52,15 @@ fn plan(report: DiskReport, percent: u64) -> DiskPlan {
     plans_of(&mut DiskPlanner::default(), &[(0, report)], percent)[0]
 }
 
+/// Returns the second of two plans, between which `bytes` were appended.
+fn plan_after_writes(mut report: DiskReport, bytes: u64, percent: u64) -> DiskPlan {
+    let mut planner = DiskPlanner::default();
+    report.space.appended = ByteCount(5_000);
+    plans_of(&mut planner, &[(0, report.clone())], percent);
+    report.space.appended.0 += bytes;
+    plans_of(&mut planner, &[(0, report)], percent)[0]
+}
+
 /// Returns the bytes of `ages` that a cutoff takes.
 fn bytes_of(cutoff: Cutoff) -> u64 {
     5 * (cutoff.whole.0 + 1).unsigned_abs() + (5 * cutoff.taken).checked_div(cutoff.of).unwrap_or(0)
@@ -72,13 +81,9 @@ fn a_step_takes_a_hundredth_of_the_disk_however_large_the_excess_is() {
 
 #[test]
 fn a_step_keeps_up_with_the_writes() {
-    let written = [20, 100].map(|recent| {
-        let mut report = report(160);
-        report.space.recent = ByteCount(recent);
-        deleted(plan(report, 80))
-    });
+    let written = [0, 7, 100].map(|bytes| deleted(plan_after_writes(report(160), bytes, 80)));
 
-    assert_eq!(written, [30, 50]);
+    assert_eq!(written, [10, 31, 50]);
 }
 
 #[test]
@@ -102,16 +107,15 @@ fn a_step_takes_a_share_of_records_with_one_timestamp() {
 fn dead_bytes_and_trimmed_fronts_go_first() {
     let mut dead = report(160);
     dead.space.reclaimable = ByteCount(40);
-    let trimmed = |usable| {
-        with_ages(report(usable), |it| {
-            (it.trimmed_bytes, it.reclaimable_bytes) = (200, 200)
-        })
-    };
+    let mut trimmed = with_ages(report(49), |it| {
+        (it.trimmed_bytes, it.reclaimable_bytes) = (200, 200)
+    });
 
     assert_eq!(plan(dead, 80).step, None);
-    assert_eq!(plan(trimmed(50), 80).step, None);
+    assert_eq!(plan(trimmed.clone(), 80).step, None);
     // Without free space, a part is freed only as a whole.
-    assert_eq!(deleted(plan(trimmed(49), 80)), 10);
+    trimmed.space.is_full = true;
+    assert_eq!(deleted(plan(trimmed, 80)), 10);
 }
 
 #[test]
@@ -137,10 +141,7 @@ fn below_the_mark_the_age_is_extrapolated() {
 
 #[test]
 fn nothing_younger_than_the_minimum_goes() {
-    let mut report = report(0);
-    report.space.recent = ByteCount(400);
-
-    let plan = plan(report, 50);
+    let plan = plan_after_writes(report(0), 400, 50);
 
     assert_eq!((deleted(plan), plan.age_ms), (155, Some(70)));
     assert!(plan.is_held && !plan.is_unreachable);
@@ -205,5 +206,5 @@ fn a_mark_within_the_reserve_is_lowered() {
 
     busy.space.recent = ByteCount(30);
 
-    assert_eq!(deleted(plan(busy, 99)), 30);
+    assert_eq!(deleted(plan(busy, 99)), 10);
 }

@@ -10,6 +10,7 @@ use simulator::broker::{produce_of, text};
 use simulator::clients::copied::{outcome, plain};
 use simulator::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::plant::plant;
+use thalweg_base::scale::Limit;
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::MetadataVersion;
 use thalweg_wire::batch::BatchBuilder;
@@ -78,6 +79,11 @@ fn described(world: &mut World, node: usize, tag: i32) -> Option<serde_json::Val
 fn hold_of(world: &mut World, node: usize) -> Option<String> {
     let holds = described(world, node, CLEANUP_HOLDS).unwrap();
     holds["disk_minimum_age"].as_str().map(str::to_owned)
+}
+
+/// Returns whether a disk of this node has had records deleted in the last minute.
+pub fn is_deleting(world: &mut World, node: usize) -> bool {
+    described(world, node, DISK_RETENTION).is_some_and(|it| it["is_deleting"] == true)
 }
 
 pub fn is_held(world: &mut World, node: usize) -> bool {
@@ -386,10 +392,18 @@ fn each_partition_keeps_most_of_its_history_when_a_disk_is_replaced() {
 
         let kept = kept(&mut run);
         let percent = 100 * kept.iter().sum::<i64>() / before;
-        // The timestamps within a part are interpolated, and these have a gap of 20 hours.
         let least = 100 * 128 * kept.iter().min().unwrap() / before;
-        assert!(percent >= 75 && least >= 50, "{percent} %, {least} %");
+        assert!(percent >= 80 && least >= 50, "{percent} %, {least} %");
     }
+}
+
+#[test]
+fn a_copy_that_leaves_many_small_sorted_files_does_not_keep_its_disk_above_the_mark() {
+    let mut scenario = Scenario::plain(&[Event::NewDisk]);
+    (scenario.value_bytes, scenario.percent) = (100, 50);
+    scenario.small_limits = &[Limit::CatchUpReads, Limit::CatchUpWindow];
+
+    Run::start(54, scenario).run();
 }
 
 #[test]

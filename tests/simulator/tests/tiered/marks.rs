@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use super::disks::{configure, is_held};
+use super::disks::{configure, is_deleting, is_held};
 use super::world::{Place, TIERED, TOPIC, World, padded};
 use simulator::broker::produce_of;
 use thalweg_base::random::Random;
+use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_cluster::PartitionLocation;
 use thalweg_runtime::sim::DiskFaults;
@@ -18,8 +19,10 @@ use thalweg_wire::messages::produce_request::PartitionProduceData;
 
 const DISK: ByteCount = ByteCount::mib(16);
 const DAY_MS: i64 = 86_400_000;
-/// The rate of the writes beside a mark, at which the mark is not lowered.
+/// The rate of the writes beside a mark, at which the mark is not lowered: 5 % of a disk a second.
 const BYTES_PER_MS: usize = 800;
+/// What the rows and the padding of a batch take until it is sorted.
+const BATCH_OVERHEAD: usize = 250;
 /// The time in which deletions end, and an idle journal reclaims its dead bytes.
 const REST: Span = Span::seconds(25);
 /// How far a disk may stay above its mark: by the files that wait for their reuse, of which each
@@ -61,6 +64,9 @@ pub struct Scenario {
     /// The topics beside `TOPIC`.
     pub others: Vec<&'static str>,
     pub events: Vec<Event>,
+    /// Random runs have none. Scaled-down frames of a copy are still padded to whole pages, so the
+    /// copy would take ten times its real space.
+    pub small_limits: &'static [Limit],
 }
 
 pub struct Run {
@@ -86,6 +92,7 @@ impl Scenario {
             packs: true,
             has_one_timestamp: false,
             others: Vec::new(),
+            small_limits: &[],
             events: events.to_vec(),
         }
     }
@@ -105,6 +112,14 @@ impl Scenario {
             _ => (4, &[Death]),
         };
         let (partitions, value_bytes) = [(48, 100), (48, 2_000), (12, 8_000), (4, 20_000)][pick(4)];
+        let sorts = pick(4) > 0;
+        // The cleaner stages the states of folded streams again. Those of 48 would fill a third of
+        // these small segments, which takes 25,000 partitions on one shard in production.
+        let partitions = if sorts {
+            partitions
+        } else {
+            partitions.min(16)
+        };
         let others = [MOVED, SPARED]
             .into_iter()
             .filter(|_| pick(3) == 0)
@@ -112,12 +127,13 @@ impl Scenario {
         Self {
             nodes,
             others,
+            small_limits: &[],
             disks: [&[1][..], &[1], &[1, 1], &[1, 3]][pick(4)].to_vec(),
             percent: 35 + pick(26) as u64,
             filled: 40 + pick(36) as u64,
             partitions,
             value_bytes,
-            sorts: pick(4) > 0,
+            sorts,
             packs: pick(2) > 0,
             has_one_timestamp: pick(5) == 0,
             events: events.to_vec(),
@@ -134,6 +150,7 @@ impl Scenario {
 impl Run {
     pub fn start(seed: u64, scenario: Scenario) -> Self {
         println!("{scenario:?}");
+        scale_down_only(scenario.small_limits.iter().copied());
         let machines = scenario.nodes + usize::from(scenario.events.contains(&Event::Join));
         let mut world = World::down(seed, &vec![scenario.disks.len() as u16; machines]);
         (world.cluster.nodes, world.cluster.listed) = (scenario.nodes, scenario.nodes);
@@ -142,6 +159,7 @@ impl Run {
             ("journal.sort.enable", scenario.sorts.to_string()),
             ("journal.pack.enable", scenario.packs.to_string()),
             ("auto.balance.enable", "true".into()),
+            ("auto.balance.delay.ms", "20000".into()),
             ("auto.balance.dead.node.ms", "10000".into()),
         ]);
         let mut run = Self {
@@ -206,19 +224,18 @@ impl Run {
     }
 
     fn join(&mut self) {
-        let before = self.log_starts();
+        let is_harmless = |world: &mut World| {
+            let why = "too much is deleted: balancing has filled the new disks to their marks";
+            assert!(!is_deleting(world, 3), "{why}");
+        };
         self.world.cluster.join_next();
         self.world.until("the cluster is balanced", |world| {
-            world.cluster.advance(Span::millis(500));
+            world.cluster.advance(Span::seconds(2));
+            is_harmless(world);
             world.cluster.balance_report(0).is_balanced()
         });
         self.world.cluster.advance(REST);
-        let new = Vec::from_iter(self.disks().into_iter().filter(|it| it.0 == 3));
-        let used = Vec::from_iter(new.into_iter().map(|it| self.used(it)));
-        assert!(
-            before == self.log_starts(),
-            "too much is deleted: balancing has filled the new disks to {used:?} %"
-        );
+        is_harmless(&mut self.world);
     }
 
     fn replace(&mut self, node: usize) {
@@ -288,7 +305,7 @@ impl Run {
                 request.topic_data[0].partition_data = partitions;
                 (self.world.cluster).call_within(Span::seconds(1), leader, &request, 9);
             }
-            bytes += batch.len() * count as usize;
+            bytes += (batch.len() + BATCH_OVERHEAD) * count as usize;
         }
         bytes
     }
