@@ -8,8 +8,8 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use bytes::Bytes;
-use thalweg::base::ByteCount;
-use thalweg::runtime::BlockPool;
+use thalweg_base::ByteCount;
+use thalweg_runtime::BlockPool;
 
 fn main() {
     let size = support::Size::from_args(2_000, 200_000);

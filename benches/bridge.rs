@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use thalweg::base::{Now, ShardId, Span};
-use thalweg::runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
-use thalweg::runtime::{Actions, Boot, Event, Machine};
+use thalweg_base::{Now, ShardId, Span};
+use thalweg_runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
+use thalweg_runtime::{Actions, Boot, Event, Machine};
 
 fn main() {
     let size = support::Size::from_args(200, 50_000);

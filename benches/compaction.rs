@@ -16,12 +16,12 @@ use bytes::Bytes;
 use support::broker::Broker;
 use support::wire::{Wire, topic_name};
 use support::{Size, print_head};
-use thalweg::base::ByteCount;
-use thalweg::load::admin::Admin;
-use thalweg::load::{Latencies, Length, Plan};
-use thalweg::wire::batch::{BatchBuilder, NewRecord};
-use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg::wire::messages::{DescribeLogDirsRequest, ProduceRequest, TopicName};
+use thalweg_base::ByteCount;
+use thalweg_load::admin::Admin;
+use thalweg_load::{Latencies, Length, Plan};
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::{DescribeLogDirsRequest, ProduceRequest, TopicName};
 
 const SEED: u64 = 1;
 const KEYS: u64 = 400_000;

@@ -19,13 +19,13 @@ use serde_json::Value;
 
 use support::broker::Broker;
 use support::{Size, pair, print_head, print_ratios};
-use thalweg::base::ByteCount;
-use thalweg::client::coordinator::{FIND_VERSION_MAX, KeyType};
-use thalweg::client::{Connection, ConnectionConfig, text};
-use thalweg::load::admin::Admin;
-use thalweg::load::{Length, Plan};
-use thalweg::wire::messages::OffsetCommitRequest;
-use thalweg::wire::messages::offset_commit_request::{
+use thalweg_base::ByteCount;
+use thalweg_client::coordinator::{FIND_VERSION_MAX, KeyType};
+use thalweg_client::{ConnectionConfig, Connector, text};
+use thalweg_load::admin::Admin;
+use thalweg_load::{Length, Plan};
+use thalweg_wire::messages::OffsetCommitRequest;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 
@@ -162,7 +162,9 @@ fn run_load(broker: &Broker, plan: &Plan, size: &Size) -> Measured {
 
 /// Commits offset 0 in every partition for one group, and returns the number of groups.
 fn commit_offsets(broker: &Broker, plan: &Plan) -> u32 {
-    let mut connection = Connection::open(broker.address, CONNECTION).expect("a connection");
+    let mut connection = Connector::plaintext()
+        .open(broker.address, CONNECTION)
+        .expect("a connection");
     let found = connection.find_coordinator(KeyType::Group, "group-0", FIND_VERSION_MAX);
     found.expect("a response, which creates the topic of offsets");
     let groups_per_topic = plan.partitions / PARTITIONS_PER_GROUP;

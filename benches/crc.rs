@@ -4,7 +4,7 @@
 
 mod support;
 
-use thalweg::base::crc;
+use thalweg_base::crc;
 
 fn main() {
     let size = support::Size::from_args(10, 2_000);

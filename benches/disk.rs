@@ -18,9 +18,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
-use thalweg::base::{ByteCount, Now, Position, ShardId, Span, Ticks};
-use thalweg::runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
-use thalweg::runtime::{
+use thalweg_base::{ByteCount, Now, Position, ShardId, Span, Ticks};
+use thalweg_runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
+use thalweg_runtime::{
     Actions, BlockPool, Boot, DiskOp, DiskOutput, Event, FileId, Machine, Ticket,
 };
 

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::base::{ByteCount, Now, ShardId, Span};
-use thalweg::runtime::event::Receive;
-use thalweg::runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
-use thalweg::runtime::{Actions, Boot, ConnectionId, Event, Machine, Send};
+use thalweg_base::{ByteCount, Now, ShardId, Span};
+use thalweg_runtime::event::Receive;
+use thalweg_runtime::real::{Config, Listeners, ShardHome, Stats, Stopper, run};
+use thalweg_runtime::{Actions, Boot, ConnectionId, Event, Machine, Send};
 
 fn main() {
     let size = support::Size::from_args(200, 20_000);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use support::broker::Broker;
 use support::{Size, print_head};
-use thalweg::base::ByteCount;
-use thalweg::load::{Length, Plan, Workload};
+use thalweg_base::ByteCount;
+use thalweg_load::{Length, Plan, Workload};
 
 const SEED: u64 = 1;
 

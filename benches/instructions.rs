@@ -20,7 +20,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use thalweg::runtime::Allocator;
+use thalweg_runtime::Allocator;
 
 use instructions::loads::{CROWDED, LOADS, ONE_IN_FLIGHT};
 

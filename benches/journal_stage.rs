@@ -5,12 +5,12 @@
 
 mod support;
 
-use thalweg::base::{ByteCount, Now, Position, Ticks, WallMs};
-use thalweg::journal::{
+use thalweg_base::{ByteCount, Now, Position, Ticks, WallMs};
+use thalweg_journal::{
     Entry, EntryHead, Index, Journal, Replay, Settings, Snapshots, StreamId, Term,
 };
-use thalweg::runtime::disk::{DiskSpace, Found};
-use thalweg::runtime::{
+use thalweg_runtime::disk::{DiskSpace, Found};
+use thalweg_runtime::{
     Block, BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskOutput, FileId,
 };
 
@@ -176,7 +176,7 @@ fn main() {
             streams.min(1_000)
         };
         let body = vec![0x5C; bytes];
-        let sum = thalweg::base::crc::crc32c(&body);
+        let sum = thalweg_base::crc::crc32c(&body);
         let mut bench = Bench::new(streams);
         let times = support::time(&size, || bench.turn(batches, &body, sum));
         let name = format!("{batches} batches of {bytes} to {streams} streams");

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use support::broker::Broker;
 use support::{Size, print_head};
-use thalweg::base::ByteCount;
-use thalweg::load::{Length, Outcome, Plan};
-use thalweg::runtime::probe::{DeviceFinding, share_reached};
+use thalweg_base::ByteCount;
+use thalweg_load::{Length, Outcome, Plan};
+use thalweg_runtime::probe::{DeviceFinding, share_reached};
 
 const SEED: u64 = 1;
 
@@ -113,7 +113,7 @@ fn plan(broker: &Broker, size: &Size) -> Plan {
 }
 
 fn bare(device: &DeviceFinding) -> String {
-    let us = |span: thalweg::base::Span| span.0 as f64 / 1e3;
+    let us = |span: thalweg_base::Span| span.0 as f64 / 1e3;
     let (p50, p99) = (us(device.single_p50), us(device.single_p99));
     format!("4 KiB written and flushed p50 {p50:.0} us, p99 {p99:.0} us")
 }

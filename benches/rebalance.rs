@@ -8,11 +8,11 @@ mod support;
 use std::time::Instant;
 
 use support::{Size, print_head};
-use thalweg::base::random::Random;
-use thalweg::base::{Now, Ticks, WallMs};
-use thalweg::groups::request::ConsumerHeartbeat;
-use thalweg::groups::topics::Partitions;
-use thalweg::groups::{Caller, Effects, GroupConfig, GroupRequest, GroupResponse, Groups};
+use thalweg_base::random::Random;
+use thalweg_base::{Now, Ticks, WallMs};
+use thalweg_groups::request::ConsumerHeartbeat;
+use thalweg_groups::topics::Partitions;
+use thalweg_groups::{Caller, Effects, GroupConfig, GroupRequest, GroupResponse, Groups};
 use uuid::Uuid;
 
 const SEED: u64 = 1;

@@ -19,14 +19,14 @@ use std::{fs, thread};
 
 use support::broker::Broker;
 use support::{Size, pair, print_head, print_ratios};
-use thalweg::access::acl::{Operation, PatternType, Permission, ResourceType};
-use thalweg::base::ByteCount;
-use thalweg::client::{ClientSecurity, Connection, ConnectionConfig, text};
-use thalweg::load::{Length, Plan};
-use thalweg::tls::authority::Authority;
-use thalweg::tls::rustls::client::Resumption;
-use thalweg::wire::messages::CreateAclsRequest;
-use thalweg::wire::messages::create_acls_request::AclCreation;
+use thalweg_access::acl::{Operation, PatternType, Permission, ResourceType};
+use thalweg_base::ByteCount;
+use thalweg_client::{ClientSecurity, Connection, ConnectionConfig, Connector, text};
+use thalweg_load::{Length, Plan};
+use thalweg_tls::authority::Authority;
+use thalweg_tls::rustls::client::Resumption;
+use thalweg_wire::messages::CreateAclsRequest;
+use thalweg_wire::messages::create_acls_request::AclCreation;
 
 const SEED: u64 = 1;
 const TOPIC: &str = "security";
@@ -218,8 +218,8 @@ impl Files {
             "authorizer.class.name" = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
             "super.users" = "User:admin""#
         );
-        self.client(protocol, "app").install();
-        let broker = Broker::start_as(&format!("security-{protocol}-{count}"), "2", &config);
+        let app = Connector::new(self.client(protocol, "app"));
+        let broker = Broker::start_for(app, &format!("security-{protocol}-{count}"), "2", &config);
         let mut admin = connect(broker.address, &self.client(protocol, "admin"));
         for first in (0..count).step_by(ACLS_PER_REQUEST) {
             let creations = (first..count.min(first + ACLS_PER_REQUEST)).map(acl);

@@ -7,13 +7,11 @@ mod support;
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use support::{Size, print_head, time};
-use thalweg::base::random::Random;
-use thalweg::wire::batch::{BatchBuilder, CheckedBatch, NewRecord, Walk, Wanted, check_produced};
-use thalweg::wire::fetch_reply::{self, FetchReply, PartitionReply, TopicReply};
-use thalweg::wire::messages::ProduceRequest;
-use thalweg::wire::{
-    ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, StrBytes, client, request,
-};
+use thalweg_base::random::Random;
+use thalweg_wire::batch::{BatchBuilder, CheckedBatch, NewRecord, Walk, Wanted, check_produced};
+use thalweg_wire::fetch_reply::{self, FetchReply, PartitionReply, TopicReply};
+use thalweg_wire::messages::ProduceRequest;
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, StrBytes, client, request};
 
 const SEED: u64 = 1;
 const RECORD_BYTES: usize = 100;

@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use thalweg::runtime::Allocator;
+use thalweg_runtime::Allocator;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
-    thalweg::cli::main()
+    thalweg_cli::main()
 }

@@ -1,9 +1,9 @@
-//! The tests of the program `thalweg` and of the released library.
+//! The tests of the program `thalweg`.
 //!
 //!     cargo test --test all serve::    one module
 //!
 //! They are one program, so that `support` is compiled and the library is linked only once. They
-//! share a process, so a test that changes process-wide state uses `support::in_child_process`.
+//! share a process, so none may change process-wide state.
 
 mod support;
 

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::support::{Broker, Scratch, system, wait_for};
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 const FAILED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);

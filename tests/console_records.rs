@@ -4,9 +4,9 @@ mod api;
 mod incomplete;
 
 use serde_json::{Value, json};
-use thalweg::wire::batch::{BatchBuilder, Codec};
-use thalweg::wire::messages::DescribeProducersRequest;
-use thalweg::wire::messages::describe_producers_request::TopicRequest;
+use thalweg_wire::batch::{BatchBuilder, Codec};
+use thalweg_wire::messages::DescribeProducersRequest;
+use thalweg_wire::messages::describe_producers_request::TopicRequest;
 
 use crate::support::client::{now, topic_name};
 use crate::support::{Broker, Scratch, batch_of, wait_for};
@@ -270,7 +270,7 @@ fn a_posted_record_is_read_back_unchanged() {
           "timestamp_ms": time },
     ]));
 
-    let keyed = thalweg::wire::partitioner::partition_of(b"k", 3);
+    let keyed = thalweg_wire::partitioner::partition_of(b"k", 3);
     let last = (1 + usize::from(keyed == 2)).to_string();
     let written = &written.json()["records"];
     assert_eq!(written[1]["partition"], keyed);
@@ -453,8 +453,8 @@ fn records_need_the_permissions_of_the_user() {
     let scratch = Scratch::new("records");
     let [users, config] = ["users", "server.properties"].map(|name| scratch.path(name));
     std::fs::write(&users, "admin=secret-1\nann=secret-2\n").unwrap();
-    let listen = thalweg::runtime::probe::free_ports(1).unwrap()[0];
-    let plain = thalweg::runtime::probe::free_ports(1).unwrap()[0];
+    let listen = thalweg_runtime::probe::free_ports(1).unwrap()[0];
+    let plain = thalweg_runtime::probe::free_ports(1).unwrap()[0];
     let properties = format!(
         "listeners=SASL_PLAINTEXT://{listen},PLAINTEXT://{plain}\n\
          sasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.initial.users.file={}\n\

@@ -14,7 +14,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::support::{Scratch, skip, system};
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 /// The exit code and JSON output of one `doctor` run.
 pub struct DoctorReport {

@@ -11,16 +11,16 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
-use thalweg::wire::fetch_reply::{
+use thalweg_wire::fetch_reply::{
     AbortedTransaction, FetchReply, LeaderAndEpoch, PartitionReply, TopicReply,
 };
-use thalweg::wire::messages::*;
-use thalweg::wire::shares::{
+use thalweg_wire::messages::*;
+use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
 };
-use thalweg::wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
-use thalweg::wire::versions::{self, ApiSet};
-use thalweg::wire::{
+use thalweg_wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
+use thalweg_wire::versions::{self, ApiSet};
+use thalweg_wire::{
     ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, client, fetch_reply, guard, reply, request,
 };
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use crate::support::client::Received;
 use crate::support::{Broker, Client, HonestClient, Scratch, serve, system, wait_for};
 use bytes::Bytes;
-use thalweg::wire::versions;
+use thalweg_wire::versions;
 
 const MIB: u64 = 1 << 20;
 /// The size of the broker's cache, which the honest client eventually fills.

@@ -9,7 +9,7 @@ use crate::support::client::records_of;
 use crate::support::{Broker, Scratch, batch_of, run_failing, system};
 use bytes::Bytes;
 use serde_json::Value;
-use thalweg::wire::ErrorCode;
+use thalweg_wire::ErrorCode;
 
 fn inspect(data_dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));

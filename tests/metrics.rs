@@ -9,7 +9,7 @@ use crate::support::metric_names::{OF_EVERY_NODE, assert_documented};
 use crate::support::{
     Broker, Client, Scratch, batch_of, run_failing, serve, skip, system, wait_for,
 };
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 /// Starts a two-shard broker, with buffered I/O if necessary. Also returns its metrics address.
 fn start(scratch: &Scratch) -> (Broker, SocketAddr) {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use crate::support::{Scratch, skip, system, wait_for};
 use serde_json::Value;
-use thalweg::base::WallMs;
-use thalweg::runtime::probe::free_ports;
-use thalweg::tls::authority::{Authority, Issued};
+use thalweg_base::WallMs;
+use thalweg_runtime::probe::free_ports;
+use thalweg_tls::authority::{Authority, Issued};
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 const NODE: &str = "thalweg-secure/node-1";

@@ -34,8 +34,8 @@ use std::time::{Duration, Instant};
 use crate::support::client::{Received, fetch_request, produce_request};
 use crate::support::{Broker, Client, Scratch, batch_of, system, wait_for};
 use bytes::Bytes;
-use thalweg::wire::client::decode;
-use thalweg::wire::messages::{FetchRequest, ProduceRequest};
+use thalweg_wire::client::decode;
+use thalweg_wire::messages::{FetchRequest, ProduceRequest};
 
 const CORES_2: &[&str] = &["--cores", "2", "--allow-buffered"];
 /// The maximum duration of a shutdown.

@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
-use thalweg::tls::authority::Authority;
-use thalweg::wire::client::encode;
-use thalweg::wire::messages::MetadataRequest;
+use thalweg_runtime::probe::free_ports;
+use thalweg_tls::authority::Authority;
+use thalweg_wire::client::encode;
+use thalweg_wire::messages::MetadataRequest;
 
 use crate::support::terminal::{INTERRUPT, Terminal};
 use crate::support::{Broker, Scratch, batch_of, system, wait_for};

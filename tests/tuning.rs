@@ -10,7 +10,7 @@ use std::process::Command;
 
 use crate::support::{Broker, Scratch, batch_of, run_failing, serve, skip, system};
 use serde_json::Value;
-use thalweg::admin::{BrokerKey, Named};
+use thalweg_admin::{BrokerKey, Named};
 
 fn tuning(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -11,7 +11,7 @@ use std::thread;
 use crate::support::loadgen;
 use crate::support::{Broker, Client, Scratch};
 use serde_json::Value;
-use thalweg::wire::messages::MetadataRequest;
+use thalweg_wire::messages::MetadataRequest;
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes, BytesMut};
-use thalweg::base::limits::STREAM_PARTS_MAX;
-use thalweg::base::{ByteCount, NodeId, Now, ShardId, Span};
-use thalweg::journal::Settings;
-use thalweg::runtime::sim::{DiskFaults, Notice, SocketId, World};
-use thalweg::runtime::{Actions, ConnectionId, Event, Machine};
-use thalweg::shard::{Addresses, Message, Shard, ShardConfig};
-use thalweg::wire::client;
+use thalweg_base::limits::STREAM_PARTS_MAX;
+use thalweg_base::{ByteCount, NodeId, Now, ShardId, Span};
+use thalweg_journal::Settings;
+use thalweg_runtime::sim::{DiskFaults, Notice, SocketId, World};
+use thalweg_runtime::{Actions, ConnectionId, Event, Machine};
+use thalweg_shard::{Addresses, Message, Shard, ShardConfig};
+use thalweg_wire::client;
 
 /// Wraps a shard. While `is_counting`, it is called through the functions that callgrind counts.
 struct Counted {

@@ -1,10 +1,10 @@
 //! The loads whose instructions are counted. Each checks its responses.
 
 use bytes::Bytes;
-use thalweg::base::Span;
-use thalweg::runtime::sim::SocketId;
-use thalweg::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg::wire::messages::{ApiVersionsRequest, FetchRequest, ProduceRequest};
+use thalweg_base::Span;
+use thalweg_runtime::sim::SocketId;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::{ApiVersionsRequest, FetchRequest, ProduceRequest};
 use uuid::Uuid;
 
 use super::broker::Broker;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use thalweg::base::Span;
-use thalweg::runtime::sim::SocketId;
-use thalweg::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg::wire::messages::{FetchRequest, FetchResponse, ProduceRequest};
+use thalweg_base::Span;
+use thalweg_runtime::sim::SocketId;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::{FetchRequest, FetchResponse, ProduceRequest};
 use uuid::Uuid;
 
 use super::broker::Broker;

@@ -1,12 +1,12 @@
 //! The topic and the batches that all loads use.
 
 use bytes::Bytes;
-use thalweg::runtime::sim::SocketId;
-use thalweg::wire::StrBytes;
-use thalweg::wire::batch::BatchBuilder;
-use thalweg::wire::messages::create_topics_request::CreatableTopic;
-use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg::wire::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
+use thalweg_runtime::sim::SocketId;
+use thalweg_wire::StrBytes;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::create_topics_request::CreatableTopic;
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use uuid::Uuid;
 
 use super::broker::Broker;

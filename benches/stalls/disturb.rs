@@ -9,12 +9,12 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg::base::random::Random;
-use thalweg::wire::batch::{BatchBuilder, Codec};
-use thalweg::wire::client;
-use thalweg::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg::wire::messages::*;
+use thalweg_base::random::Random;
+use thalweg_wire::batch::{BatchBuilder, Codec};
+use thalweg_wire::client;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::*;
 
 use crate::support::wire::{Wire, topic_name};
 

@@ -7,11 +7,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use thalweg::base::Span;
-use thalweg::load::admin::Admin;
-use thalweg::load::process::ProcessSample;
-use thalweg::load::{Observer, Outcome, Plan, run};
-use thalweg::runtime::probe::{DeviceFinding, DeviceProbe, free_ports, measure};
+use thalweg_base::Span;
+use thalweg_client::Connector;
+use thalweg_load::admin::Admin;
+use thalweg_load::process::ProcessSample;
+use thalweg_load::{Observer, Outcome, Plan, WindowScope, run_as};
+use thalweg_runtime::probe::{DeviceFinding, DeviceProbe, free_ports, measure};
 
 const CORES: &str = "2";
 const TRY_EVERY: Duration = Duration::from_millis(20);
@@ -22,6 +23,7 @@ const FILLING_RUNS_MAX: usize = 20;
 /// A broker on a free port with a temporary directory. Dropping it removes both.
 pub struct Broker {
     pub address: SocketAddr,
+    connector: Connector,
     child: Child,
     directory: PathBuf,
 }
@@ -39,6 +41,11 @@ impl Broker {
 
     /// Starts a broker whose configuration file is `config` plus `THALWEG_BENCH_CONFIG`.
     pub fn start_as(name: &str, cores: &str, config: &str) -> Broker {
+        Self::start_for(Connector::plaintext(), name, cores, config)
+    }
+
+    /// Starts such a broker for a client that needs TLS or a login.
+    pub fn start_for(connector: Connector, name: &str, cores: &str, config: &str) -> Broker {
         let parent = std::env::var_os("THALWEG_BENCH_DIR")
             .map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
         let directory = parent.join(format!("{name}-{}", std::process::id()));
@@ -66,6 +73,7 @@ impl Broker {
             .expect("the broker starts");
         let broker = Broker {
             address,
+            connector,
             child,
             directory,
         };
@@ -75,7 +83,7 @@ impl Broker {
 
     fn await_ready(&self) {
         let started = Instant::now();
-        while Admin::connect(self.address)
+        while Admin::connect_as(self.address, &self.connector)
             .and_then(|mut it| it.brokers())
             .is_err()
         {
@@ -128,7 +136,8 @@ impl Broker {
             before: 0.0,
             after: 0.0,
         };
-        let outcome = run(plan, &mut watch).expect("a run");
+        let outcome =
+            run_as(plan, WindowScope::Leader, &self.connector, &mut watch).expect("a run");
         let (verdict, failure) = (&outcome.verdict, &outcome.failure);
         assert!(
             outcome.holds(),

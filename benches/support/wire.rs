@@ -5,11 +5,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg::wire::StrBytes;
-use thalweg::wire::client::{self, Message};
-use thalweg::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use thalweg::wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg::wire::messages::*;
+use thalweg_wire::StrBytes;
+use thalweg_wire::client::{self, Message};
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::*;
 
 const WAIT: Duration = Duration::from_secs(60);
 

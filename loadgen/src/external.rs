@@ -8,9 +8,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use thalweg_client::Connector;
+use thalweg_client::first_answer;
 use thalweg_load::LoadError;
 use thalweg_load::admin::Admin;
-use thalweg_load::in_turn::first_answer;
 
 use crate::address::Address;
 use crate::metrics::MetricsUrl;

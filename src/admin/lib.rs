@@ -47,9 +47,6 @@ pub mod replicas;
 
 pub mod error;
 
-#[doc(hidden)]
-pub mod compat;
-
 pub use broker_config::{BrokerConfig, BrokerConfigError};
 pub use broker_key::{BrokerKey, Named, Update};
 pub use broker_table::BROKER_CONFIGS;

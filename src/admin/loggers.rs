@@ -121,7 +121,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.shard_moves.scheduler",
     "thalweg.shard.shard_moves.switch_count",
     "thalweg.shard.share_partitions",
-    "thalweg.shard.share_partitions.dead_letters",
+    "thalweg.shard.share_partitions.copies",
     "thalweg.shard.start",
     "thalweg.shard.stop",
     "thalweg.shard.tick",
@@ -133,118 +133,6 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.txn",
     "thalweg.txn.coordinator",
 ];
-
-/// Former logger names with their current names. Former names keep working in `RUST_LOG` and in
-/// `kafka-configs`, which only changes listed loggers. A logger that was split has a row per part,
-/// and one that maps to itself if it still exists.
-const RENAMED: &[(&str, &str)] = &[
-    ("thalweg.cli.driver", "thalweg.server.machine.driver"),
-    ("thalweg.journal.device", "thalweg.journal.write.device"),
-    ("thalweg.journal.device", "thalweg.journal.write.footer"),
-    ("thalweg.journal.device", "thalweg.journal.files.next"),
-    (
-        "thalweg.journal.numbering",
-        "thalweg.journal.recovery.numbering",
-    ),
-    (
-        "thalweg.journal.rebuild",
-        "thalweg.journal.recovery.rebuild",
-    ),
-    (
-        "thalweg.journal.recover",
-        "thalweg.journal.recovery.recover",
-    ),
-    ("thalweg.journal.rescan", "thalweg.journal.index.rescan"),
-    ("thalweg.journal.scan", "thalweg.journal.recovery.scan"),
-    ("thalweg.journal.split", "thalweg.journal.cleaning.split"),
-    (
-        "thalweg.journal.superblock",
-        "thalweg.journal.recovery.slots",
-    ),
-    ("thalweg.journal.turn", "thalweg.journal.files.next"),
-    ("thalweg.journal.turn", "thalweg.journal.write.device"),
-    ("thalweg.runtime.fresh", "thalweg.runtime.prefault"),
-    (
-        "thalweg.shard.api.shares.letters",
-        "thalweg.shard.api.shares.dead_letters",
-    ),
-    (
-        "thalweg.shard.api.loggers",
-        "thalweg.shard.api.configs.loggers",
-    ),
-    (
-        "thalweg.shard.connections",
-        "thalweg.shard.clients.connections",
-    ),
-    (
-        "thalweg.shard.coordinator.groups",
-        "thalweg.shard.coordinator.loader",
-    ),
-    (
-        "thalweg.shard.coordinator.loading",
-        "thalweg.shard.coordinator.loader",
-    ),
-    ("thalweg.shard.damage", "thalweg.shard.partitions.damage"),
-    ("thalweg.shard.listeners", "thalweg.shard.clients.listeners"),
-    ("thalweg.shard.metadata", "thalweg.shard.metadata"),
-    ("thalweg.shard.metadata", "thalweg.shard.start"),
-    (
-        "thalweg.shard.metadata.uncompacted",
-        "thalweg.shard.partitions.compaction",
-    ),
-    ("thalweg.shard.migration", "thalweg.shard.clients.migration"),
-    ("thalweg.shard.owner", "thalweg.shard.partitions"),
-    (
-        "thalweg.shard.owner.produce",
-        "thalweg.shard.partitions.produce",
-    ),
-    ("thalweg.shard.peers.claim", "thalweg.peers.duplicates"),
-    (
-        "thalweg.shard.peers.comings",
-        "thalweg.peers.membership_log",
-    ),
-    ("thalweg.shard.peers.events", "thalweg.peers.membership_log"),
-    ("thalweg.shard.peers.greeting", "thalweg.peers.handshake"),
-    ("thalweg.shard.tidings", "thalweg.shard.membership"),
-    (
-        "thalweg.shard.topic_configs",
-        "thalweg.shard.metadata.topic_configs",
-    ),
-    (
-        "thalweg.shard.uncompacted",
-        "thalweg.shard.partitions.compaction",
-    ),
-];
-
-/// Module trees that have moved to another crate: the former prefix of their loggers, and the
-/// current one. A former name or ancestor still sets the level. `RENAMED` has precedence.
-const MOVED: &[(&str, &str)] = &[
-    ("thalweg.cli", "thalweg.server"),
-    ("thalweg.shard.peers", "thalweg.peers"),
-];
-
-/// The logger names of all releases, one per line.
-const RELEASED: &str = include_str!("loggers_released.txt");
-
-/// Resolves a possibly outdated logger name to its current names.
-fn current_names(name: &str) -> Vec<&str> {
-    let renamed = RENAMED.iter().filter(|(old, _)| *old == name);
-    let mut names: Vec<&str> = renamed.map(|(_, today)| *today).collect();
-    if names.is_empty() {
-        let is_current = |logger: &&str| *logger == name || has_moved_to(name, logger);
-        names.extend(LOGGERS.iter().copied().filter(is_current));
-    }
-    if names.is_empty() {
-        names.push(name);
-    }
-    names
-}
-
-fn has_moved_to(name: &str, logger: &str) -> bool {
-    MOVED.iter().any(|(old, today)| {
-        name.starts_with(old) && name.strip_prefix(old) == logger.strip_prefix(today)
-    })
-}
 
 /// A log level, named as in Kafka. Each level includes the more severe ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -321,11 +209,7 @@ impl Loggers {
         match (edit.name == ROOT, edit.level) {
             (true, Some(level)) => self.root = level,
             (true, None) => {}
-            (false, level) => {
-                for name in current_names(&edit.name) {
-                    self.levels.insert(name.to_owned(), level);
-                }
-            }
+            (false, level) => drop(self.levels.insert(edit.name, level)),
         }
     }
 
@@ -333,30 +217,16 @@ impl Loggers {
         self.root
     }
 
-    /// Returns the non-root loggers that have an explicit level, sorted by name. A moved tree
-    /// without one counts as having that of its former ancestors.
+    /// Returns the non-root loggers that have an explicit level, sorted by name.
     pub fn set(&self) -> impl Iterator<Item = (&str, LogLevel)> {
-        self.levels.iter().filter_map(|(name, level)| {
-            let level = level.or_else(|| self.level_of_former_ancestor(name))?;
-            Some((name.as_str(), level))
-        })
+        (self.levels.iter()).filter_map(|(name, level)| Some((name.as_str(), (*level)?)))
     }
 
-    fn level_of_former_ancestor(&self, name: &str) -> Option<LogLevel> {
-        let (old, _) = MOVED.iter().find(|(_, today)| *today == name)?;
-        let is_former = |other: &str| old.starts_with(other) && !name.starts_with(other);
-        // The nearest ancestor sorts last.
-        let mut loggers = self.levels.iter().rev();
-        loggers.find_map(|(other, level)| level.filter(|_| is_former(other)))
-    }
-
-    /// Returns every logger with its effective level, sorted, including the root and former names.
+    /// Returns every logger with its effective level, sorted, including the root.
     pub fn all(&self) -> impl Iterator<Item = (&str, LogLevel)> {
         let names = self.levels.keys().map(String::as_str);
-        let renamed = RENAMED.iter().map(|(old, _)| *old).chain(RELEASED.lines());
-        let names: BTreeSet<&str> = names.chain(renamed).chain([ROOT]).collect();
-        let level = |name| self.effective_level(current_names(name)[0]);
-        names.into_iter().map(move |name| (name, level(name)))
+        let names: BTreeSet<&str> = names.chain([ROOT]).collect();
+        (names.into_iter()).map(|name| (name, self.effective_level(name)))
     }
 
     /// Returns the logger's explicit level, or else its nearest ancestor's. As in `RUST_LOG`, any
@@ -368,10 +238,7 @@ impl Loggers {
     }
 
     fn is_known(&self, name: &str) -> bool {
-        name == ROOT
-            || current_names(name)
-                .iter()
-                .all(|name| self.levels.contains_key(*name))
+        name == ROOT || self.levels.contains_key(name)
     }
 }
 

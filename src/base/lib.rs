@@ -25,24 +25,16 @@ pub mod quote;
 pub mod random;
 pub mod re2;
 pub mod reading;
-mod renamed;
 pub mod scale;
 pub mod stages;
 pub mod time;
 pub mod unit;
 pub mod varint;
 
-#[doc(hidden)]
 pub mod escape;
-#[doc(hidden)]
 pub mod roles;
-#[doc(hidden)]
 pub mod status_note;
-#[doc(hidden)]
 pub mod table;
-
-#[doc(hidden)]
-pub mod compat;
 
 pub use by_name::ByName;
 pub use chunked::ChunkedVec;
@@ -50,7 +42,6 @@ pub use id::{NodeId, ShardId};
 pub use map::IdMap;
 pub use plant::is_planted;
 pub use quote::{Quoted, is_printable};
-#[doc(hidden)]
 pub use reading::LabelledMetric;
 pub use reading::{Metric, MetricKind, Reading, ReadingValue, SpanHistogram};
 pub use time::{LogThrottle, Now, Span, Ticks, WallMs};

@@ -64,9 +64,6 @@ const _: () = assert!(WRITE_BUFFER_BYTES.0 >= 2 * STAGED_BYTES_MAX.0);
 /// The unit in which the write buffer grows and is reused. It is part of the file's format.
 pub const WRITE_BUFFER_SLOT_BYTES: ByteCount = ByteCount::mib(1);
 
-#[deprecated = "the write buffer takes entries of any size that fits into it"]
-pub const BUFFERED_ENTRY_BYTES_MAX: ByteCount = WRITE_BUFFER_BYTES;
-
 /// How long a write group stays open if all its entries are acknowledged from the write buffer.
 pub const RELAXED_LINGER: Span = Span::millis(20);
 

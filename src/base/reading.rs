@@ -38,7 +38,6 @@ impl Metric {
     }
 
     /// Adds the names of the labels that the metric has besides the shard.
-    #[doc(hidden)]
     pub const fn by(self, labels: &'static [&'static str]) -> LabelledMetric {
         LabelledMetric {
             metric: self,
@@ -48,7 +47,6 @@ impl Metric {
 }
 
 /// The definition of a metric with labels. `Metric` is released, and cannot gain a field.
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LabelledMetric {

@@ -45,9 +45,6 @@ pub mod transaction;
 pub mod user;
 pub mod verify;
 
-#[doc(hidden)]
-pub mod compat;
-
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;

@@ -9,8 +9,7 @@
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
 //!
-//! Invariant: the identity of a connection comes from a `Connector` that the caller passes. Only
-//! `compat` has a process-wide one.
+//! Invariant: the identity of a connection comes from a `Connector` that the caller passes.
 //!
 //! Start reading at `Connector`, then `Client`, `Cluster`, `Producer`, `Consumer` and `Admin`.
 //! Those block, and `nonblocking` talks to many brokers at once. Both route by `leaders`, retry by
@@ -56,9 +55,6 @@ pub mod values;
 pub mod compare;
 pub mod nonblocking;
 
-#[doc(hidden)]
-pub mod compat;
-
 use std::fmt::Display;
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -68,11 +64,9 @@ use thalweg_wire::StrBytes;
 
 pub use admin::Admin;
 pub use bootstrap::first_answer;
-#[doc(hidden)]
 pub use cause::{Cause, cause_of, not_found};
 pub use client::Client;
 pub use cluster::{Cluster, METADATA_AGE_MAX, Round};
-pub use compat::Leaders;
 pub use connection::{Connection, ConnectionConfig};
 pub use connector::Connector;
 pub use consumer::{Consumer, ConsumerConfig};

@@ -78,9 +78,6 @@ mod test_world;
 mod tiers;
 mod weighted_layout;
 
-#[doc(hidden)]
-pub mod compat;
-
 pub use change::{Change, ChangeKind, TopicChange};
 pub use command::{BrokerScope, Command, Placement};
 pub use decide::{PRODUCER_IDS_PER_BLOCK, Refusal};

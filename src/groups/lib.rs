@@ -62,9 +62,6 @@ mod write_completion;
 pub mod records;
 pub mod subscription;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(test)]
 mod tests;
 

@@ -86,9 +86,6 @@ mod recovery;
 mod cleaning;
 mod sorting;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(test)]
 mod tests;
 

@@ -45,20 +45,13 @@ mod groups;
 mod member;
 mod producer;
 mod rate;
+mod released;
 mod replay;
 mod sender;
 mod sink;
 mod verify;
 
 pub mod run;
-
-mod compat;
-
-/// Staggered attempts on several servers, of which the first success wins.
-pub mod in_turn {
-    #[doc(inline)]
-    pub use thalweg_client::first_answer;
-}
 
 #[cfg(test)]
 mod tests;
@@ -71,6 +64,7 @@ pub use measure::{Latencies, RecordTimes, Side};
 pub use options::{Batching, Options};
 pub use plan::{Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
+pub use released::{run, run_as, run_with_scope};
 pub use replay::Replay;
-pub use run::{Observer, Outcome, Tick, run, run_as, run_with, run_with_scope};
+pub use run::{Observer, Outcome, Tick, run_with};
 pub use window::WindowScope;

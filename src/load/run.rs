@@ -29,8 +29,6 @@ use thalweg_base::ByteCount;
 use thalweg_client::{Connection, Connector, Stream};
 use thalweg_wire::ErrorCode;
 
-pub use super::compat::{run, run_as, run_with_scope};
-
 /// The progress of a run, for its observer.
 #[derive(Debug)]
 pub struct Tick {

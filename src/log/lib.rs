@@ -80,9 +80,6 @@ pub mod settled;
 mod streams;
 mod tier_config;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(any(test, feature = "testing"))]
 pub mod test_world;
 #[cfg(test)]

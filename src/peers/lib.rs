@@ -53,7 +53,6 @@ mod downgrades;
 mod membership_log;
 mod missing_nodes;
 
-mod compat;
 #[cfg(feature = "testing")]
 pub mod testing;
 

@@ -76,9 +76,6 @@ mod throttle;
 mod throttled_replicas;
 mod topic_move;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(test)]
 mod tests;
 

@@ -18,7 +18,6 @@ pub mod machine;
 mod allocator;
 pub mod block;
 mod buffer_limits;
-#[doc(hidden)]
 pub mod checksums;
 pub mod disk;
 pub mod durations;
@@ -29,7 +28,6 @@ pub mod log_queue;
 mod pool;
 mod prefault;
 pub mod probe;
-#[doc(hidden)]
 pub mod process;
 mod raw;
 pub mod real;
@@ -44,9 +42,6 @@ mod tls;
 mod watched;
 
 pub mod sim;
-
-#[doc(hidden)]
-pub mod compat;
 
 #[cfg(any(test, feature = "conformance"))]
 mod conformance;

@@ -28,7 +28,4 @@ pub mod startup;
 pub mod doctor;
 pub mod offline;
 
-mod compat;
-
-#[doc(hidden)]
 pub use thalweg_shard::run;

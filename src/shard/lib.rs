@@ -72,9 +72,6 @@ mod tick;
 mod tiering;
 mod workarounds;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(feature = "testing")]
 pub mod testing;
 
@@ -88,7 +85,6 @@ pub use config::memory::MemoryLimits;
 pub use config::security::{ListenerSecurity, SecurityConfig};
 pub use machine::Shard;
 pub use message::Message;
-#[doc(hidden)]
 pub use partitions::disk_use_of;
 pub use partitions::high_watermarks::{Committed, read_committed};
 pub use thalweg_peers::{

@@ -24,9 +24,6 @@ mod assignment;
 mod members;
 mod records;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(test)]
 mod tests;
 

@@ -31,9 +31,6 @@ mod long_running;
 mod records;
 mod restore;
 
-#[doc(hidden)]
-pub mod compat;
-
 #[cfg(test)]
 mod tests;
 

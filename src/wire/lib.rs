@@ -33,7 +33,6 @@ pub mod versions;
 pub mod header;
 mod layout;
 
-#[doc(hidden)]
 pub mod disabled;
 pub mod guard;
 pub mod later;
@@ -42,9 +41,7 @@ pub mod old_admin;
 pub mod old_produce;
 pub mod request;
 
-#[doc(hidden)]
 pub mod fetch_request;
-#[doc(hidden)]
 pub mod produce_request;
 mod reader;
 
@@ -58,16 +55,11 @@ pub mod streams;
 pub mod throttle;
 mod writer;
 
-#[doc(hidden)]
 pub mod abandon;
-#[doc(hidden)]
 pub mod awaited;
 pub mod client;
-#[doc(hidden)]
 pub mod disk_use;
-#[doc(hidden)]
 pub mod mirror;
-#[doc(hidden)]
 pub mod set_aside;
 
 pub mod batch;

@@ -1,13 +1,13 @@
 //! The lag in `group list`, and the offsets and sizes in `topic describe`.
 
 use serde_json::{Value, json};
-use thalweg::runtime::probe::free_ports;
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use thalweg::wire::messages::offset_commit_request::{
+use thalweg_runtime::probe::free_ports;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use thalweg::wire::messages::{
+use thalweg_wire::messages::{
     DeleteRecordsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest,
 };
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::{command, json, run_ok, start_with, wait_for_output};
 use crate::support::{Broker, Scratch, system, wait_for};
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{DescribeGroupsRequest, GroupId};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{DescribeGroupsRequest, GroupId};
 
 /// The session timeout that `consume` uses as a group member.
 const SESSION: Duration = Duration::from_secs(10);

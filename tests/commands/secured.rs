@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use thalweg::runtime::probe::free_ports;
-use thalweg::tls::authority::Authority;
+use thalweg_runtime::probe::free_ports;
+use thalweg_tls::authority::Authority;
 
 use super::{CommandOutput, run};
 use crate::support::{Broker, Scratch, system};

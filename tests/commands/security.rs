@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde_json::json;
-use thalweg::base::ByteCount;
-use thalweg::cli::command_config;
-use thalweg::client::{ClientError, Connection, ConnectionConfig};
-use thalweg::load::{self, Length, Plan, Workload};
-use thalweg::runtime::probe::free_ports;
-use thalweg::tls::authority::Authority;
-use thalweg::tls::rustls::SignatureScheme;
-use thalweg::tls::rustls::crypto::ring::sign::any_eddsa_type;
-use thalweg::wire::messages::MetadataRequest;
+use thalweg_base::ByteCount;
+use thalweg_cli::command_config;
+use thalweg_client::{ClientError, Connection, ConnectionConfig, Connector};
+use thalweg_load::{Length, Plan, WindowScope, Workload};
+use thalweg_runtime::probe::free_ports;
+use thalweg_tls::authority::Authority;
+use thalweg_tls::rustls::SignatureScheme;
+use thalweg_tls::rustls::crypto::ring::sign::any_eddsa_type;
+use thalweg_wire::messages::MetadataRequest;
 
 use super::secured::{PASSWORD, PROTOCOLS, Secured, assert_fails, sasl, write, write_keystore};
 use super::{TRY_AGAIN, command, wait_for_output};
@@ -270,19 +270,13 @@ fn a_token_is_taken_from_a_file_and_never_shown() {
 
 struct NoObserver;
 
-impl load::Observer for NoObserver {}
+impl thalweg_load::Observer for NoObserver {}
 
 #[test]
 fn commands_and_every_workload_outlive_their_first_session() {
-    // The installed settings would apply to the clients of all other tests.
-    let test = "commands::security::commands_and_every_workload_outlive_their_first_session";
-    crate::support::in_child_process(test, outlive_first_session);
-}
-
-fn outlive_first_session() {
     let secured = Secured::start(Scratch::new("sessions"), "connections.max.reauth.ms=2500");
     let security = command_config::read(&secured.scratch.path("admin"));
-    security.expect("valid").install();
+    let connector = Connector::new(security.expect("valid"));
     let address = secured.address("SASL_SSL");
     let mut produce = command(&address.to_string(), "produce t");
     produce.env(command_config::VARIABLE, secured.scratch.path("admin"));
@@ -302,7 +296,8 @@ fn outlive_first_session() {
             length: Length::Time(Duration::from_secs(3)),
             ..Plan::new(address, topic)
         };
-        let outcome = load::run(&plan, &mut NoObserver).expect("a run");
+        let outcome = thalweg_load::run_as(&plan, WindowScope::Leader, &connector, &mut NoObserver)
+            .expect("a run");
         assert!(outcome.holds(), "{topic}: {:?}", outcome.failure);
         assert!(outcome.produced.records > 0, "{topic}");
     };

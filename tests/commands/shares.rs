@@ -1,8 +1,8 @@
 //! Tests the `group` commands on a share group.
 
 use serde_json::json;
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
 
 use super::{FAILED, json, run, run_ok, start};
 use crate::support::{Scratch, wait_for};

@@ -1,9 +1,9 @@
 //! Tests read_committed consumption, and finding and aborting a transaction that blocks it.
 
-use thalweg::wire::StrBytes;
-use thalweg::wire::batch::BatchBuilder;
-use thalweg::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use thalweg::wire::messages::{
+use thalweg_wire::StrBytes;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
     InitProducerIdResponse, TopicName, TransactionalId,
 };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use thalweg::tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
+use thalweg_tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::support::TIMEOUT;
 

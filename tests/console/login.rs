@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use thalweg::tls::TlsSettings;
+use thalweg_tls::TlsSettings;
 
 use super::browser::{Browser, acl, changes, column};
 use super::{ANY_PORT, Node, PASSWORD};

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use super::browser::{Browser, JSON, column};
 use super::{ANY_PORT, Node, THALWEG};

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use super::browser::Browser;
 use super::{ANY_PORT, Node, SMALL, secured_command};

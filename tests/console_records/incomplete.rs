@@ -3,12 +3,12 @@
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
-use thalweg::runtime::probe::free_ports;
-use thalweg::wire::StrBytes;
-use thalweg::wire::batch::BatchBuilder;
-use thalweg::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use thalweg::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use thalweg::wire::messages::*;
+use thalweg_runtime::probe::free_ports;
+use thalweg_wire::StrBytes;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::*;
 
 use super::api::{Api, Node, values_of};
 use super::numbers;

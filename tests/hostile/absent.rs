@@ -4,8 +4,8 @@ use std::io::Read;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use thalweg::base::limits::STALLED_SEND_WAIT;
-use thalweg::wire::client::encode;
+use thalweg_base::limits::STALLED_SEND_WAIT;
+use thalweg_wire::client::encode;
 
 use super::{HONEST_WAIT, Harness, MIB, framed};
 use crate::support::client::{Received, fetch_request};

@@ -1,7 +1,7 @@
 //! Tests that malformed record batches are rejected with Kafka's error codes and not appended.
 
 use bytes::Bytes;
-use thalweg::wire::batch::{BatchBuilder, BatchHeader, Codec};
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, Codec};
 
 use super::{CACHE_BYTES, Harness, MIB, reply_on};
 use crate::support::client::{Received, now, produce_request};

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use socket2::SockRef;
-use thalweg::wire::client::{correlation_id, decode, encode};
-use thalweg::wire::messages::{MetadataRequest, ProduceRequest};
+use thalweg_wire::client::{correlation_id, decode, encode};
+use thalweg_wire::messages::{MetadataRequest, ProduceRequest};
 
 use super::{CACHE_BYTES, Harness, MIB, frame, reply_on};
 use crate::support::client::{Received, fetch_request, produce_request};

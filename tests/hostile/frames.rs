@@ -4,12 +4,12 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use bytes::{Buf, Bytes};
-use thalweg::wire::ApiKey;
-use thalweg::wire::client::{decode, encode};
-use thalweg::wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg::wire::messages::produce_request::PartitionProduceData;
-use thalweg::wire::messages::{ApiVersionsRequest, MetadataRequest};
-use thalweg::wire::versions::APIS;
+use thalweg_wire::ApiKey;
+use thalweg_wire::client::{decode, encode};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::produce_request::PartitionProduceData;
+use thalweg_wire::messages::{ApiVersionsRequest, MetadataRequest};
+use thalweg_wire::versions::APIS;
 
 use super::{Harness, MIB, frame, framed, reply_on};
 use crate::support::client::{Received, fetch_request, produce_request, topic_name};

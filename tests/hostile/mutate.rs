@@ -1,13 +1,13 @@
 //! Generates and mutates requests, and predicts how the broker must handle them.
 
 use bytes::Bytes;
-use thalweg::base::random::Random;
-use thalweg::wire::batch::{BatchBuilder, Codec};
-use thalweg::wire::client::encode;
-use thalweg::wire::disabled::DisabledApi;
-use thalweg::wire::messages::*;
-use thalweg::wire::versions::{APIS, Api};
-use thalweg::wire::{
+use thalweg_base::random::Random;
+use thalweg_wire::batch::{BatchBuilder, Codec};
+use thalweg_wire::client::encode;
+use thalweg_wire::disabled::DisabledApi;
+use thalweg_wire::messages::*;
+use thalweg_wire::versions::{APIS, Api};
+use thalweg_wire::{
     ApiKey, ApiSet, Request, RequestHeader, StrBytes, WireError, guard, old_admin, request,
 };
 

@@ -6,15 +6,15 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use bytes::Bytes;
-use thalweg::base::random::Random;
-use thalweg::wire::ApiKey;
-use thalweg::wire::batch::{BatchHeader, Codec, records};
-use thalweg::wire::client::{correlation_id, decode};
-use thalweg::wire::messages::*;
-use thalweg::wire::shares::{
+use thalweg_base::random::Random;
+use thalweg_wire::ApiKey;
+use thalweg_wire::batch::{BatchHeader, Codec, records};
+use thalweg_wire::client::{correlation_id, decode};
+use thalweg_wire::messages::*;
+use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
 };
-use thalweg::wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
+use thalweg_wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 
 use super::mutate::{Outcome, PARTITIONS, TOPIC, api_versions, generate, predict};
 use super::{Harness, MIB};

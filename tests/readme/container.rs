@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use super::image::{self, values};
 use super::{ROOT, THALWEG};

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use super::blocks::split;
 use super::outputs::{ACL_EXPLAIN, assert_documented};

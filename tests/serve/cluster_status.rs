@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use serde_json::Value;
-use thalweg::cli::client::Client;
-use thalweg::runtime::probe::free_ports;
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
+use thalweg_client::Connector;
+use thalweg_runtime::probe::free_ports;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
 use super::disks::run;
@@ -117,7 +117,9 @@ fn a_listener_added_at_runtime_advertises_only_the_nodes_that_have_it() {
     }
 
     let added: BTreeSet<i32> = extra.iter().map(|it| it.port().into()).collect();
-    let mut client = Client::connect(&format!("127.0.0.1:{}", extra[0].port())).expect("open");
+    let mut client = Connector::plaintext()
+        .connect(&format!("127.0.0.1:{}", extra[0].port()))
+        .expect("open");
     nodes
         .try_run("topic create t --partitions 3", "")
         .expect("it is made");

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use thalweg::wire::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
-use thalweg::wire::{ErrorCode, StrBytes};
+use thalweg_wire::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::cluster::Nodes;
 use crate::support::client::Received;

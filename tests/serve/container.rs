@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use thalweg::runtime::probe::{free_ports, processors};
+use thalweg_runtime::probe::{free_ports, processors};
 
 use crate::support::http::get;
 use crate::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg::wire::messages::{MetadataRequest, TopicName};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, TopicName};
 
 use super::cluster::Nodes;
 use crate::support::{Broker, Scratch, run_failing, serve, wait_for};

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use thalweg::base::ByteCount;
-use thalweg::runtime::probe::free_ports;
+use thalweg_base::ByteCount;
+use thalweg_runtime::probe::free_ports;
 
 use crate::doctor::{doctor, run_doctor};
 use crate::support::http::get;

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use thalweg::base::limits::{RESERVE_SEGMENTS, SMALL_SEGMENT_BYTES};
-use thalweg::runtime::probe::free_ports;
-use thalweg::wire::ErrorCode;
-use thalweg::wire::messages::DeleteTopicsRequest;
+use thalweg_base::limits::{RESERVE_SEGMENTS, SMALL_SEGMENT_BYTES};
+use thalweg_runtime::probe::free_ports;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::DeleteTopicsRequest;
 
 use super::number;
 use crate::support::client::topic_name;

@@ -11,8 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::thread;
 
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{DescribeClusterRequest, FindCoordinatorRequest};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 
 use crate::support::{Broker, Client, Scratch, skip, system, wait_for};
 

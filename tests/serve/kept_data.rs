@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Map, Value};
-use thalweg::wire::batch::BatchHeader;
+use thalweg_wire::batch::BatchHeader;
 
 use crate::support::{Broker, Client, Scratch, skip, wait_for};
 

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::incremental_alter_configs_request::{
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use thalweg::wire::messages::{
+use thalweg_wire::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
 };
 

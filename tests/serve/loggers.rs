@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg::wire::messages::incremental_alter_configs_request::{
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use thalweg::wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use thalweg_wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 use crate::support::{Broker, Client, Scratch, serve, wait_for};
 

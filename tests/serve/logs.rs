@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
 
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use crate::support::http::get;
 use crate::support::{Broker, Client, Scratch, batch_of, serve, system, wait_for};

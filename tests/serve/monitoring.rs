@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
-use thalweg::tls::authority::Authority;
+use thalweg_runtime::probe::free_ports;
+use thalweg_tls::authority::Authority;
 
 use super::cluster::Nodes;
 use crate::support::http::get;

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 
-use thalweg::wire::messages::MetadataRequest;
+use thalweg_wire::messages::MetadataRequest;
 
 use super::{SHUTDOWN_SECONDS_MAX, number};
 use crate::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system};

@@ -77,7 +77,7 @@ fn the_dry_run_for_a_replaced_disk_names_the_partitions_that_a_single_node_loses
     let data = scratch.path("data");
     let broker = Broker::start(&data, FLAGS);
     broker.connect().create_topic("t", 2);
-    let find = thalweg::wire::messages::FindCoordinatorRequest::default().with_key_type(1);
+    let find = thalweg_wire::messages::FindCoordinatorRequest::default().with_key_type(1);
     broker.connect().call(&find.with_key("tx".into()), 2);
     assert_eq!(broker.stop().0, Some(0));
     fs::remove_dir_all(data.join("shard-1")).expect("it exists");

@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use crate::support::client::now;
 use crate::support::{Broker, Scratch, run_failing, serve, wait_for};

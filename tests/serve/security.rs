@@ -11,11 +11,11 @@ use std::time::Duration;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
-use thalweg::tls::authority::Authority;
-use thalweg::tls::rustls::ClientConnection;
-use thalweg::tls::{TlsSettings, subject_name};
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use thalweg_tls::authority::Authority;
+use thalweg_tls::rustls::ClientConnection;
+use thalweg_tls::{TlsSettings, subject_name};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::listeners::start;
 use crate::support::http::get;

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use crate::support::{Scratch, system, wait_for};
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use thalweg::runtime::probe::free_ports;
-use thalweg::runtime::real::Driver;
+use thalweg_runtime::probe::free_ports;
+use thalweg_runtime::real::Driver;
 
 use super::cluster::Nodes;
 use crate::support::client::{Received, fetch_request};

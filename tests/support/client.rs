@@ -6,14 +6,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use socket2::{Domain, Socket, Type};
-use thalweg::wire::batch::{BatchBuilder, BatchHeader, records};
-use thalweg::wire::client::{self, Message};
-use thalweg::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use thalweg::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg::wire::messages::*;
-use thalweg::wire::{ErrorCode, StrBytes};
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, records};
+use thalweg_wire::client::{self, Message};
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::{TIMEOUT, wait_for};
 

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::Broker;
 use super::client::{Client, now, records_of};

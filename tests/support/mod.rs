@@ -15,7 +15,6 @@ pub use broker::{Broker, Scratch, run_failing, serve};
 pub use client::{Client, batch_of};
 pub use honest::HonestClient;
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The default timeout, which only a stuck operation exceeds.
@@ -36,19 +35,4 @@ pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 /// Reads a number from an environment variable, or returns `default` if it is unset.
 pub fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
-/// Runs `body`, which changes process-wide state, in a child process. `test` is the full name of
-/// the calling test.
-pub fn in_child_process(test: &str, body: fn()) {
-    const MARKER: &str = "THALWEG_TEST_CHILD";
-    if std::env::var_os(MARKER).is_some() {
-        return body();
-    }
-    let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", test]).env(MARKER, "1");
-    system::die_with_parent(&mut command);
-    let output = command.output().expect("spawn failed");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(printed.contains("ok. 1 passed"), "{printed}");
 }

@@ -5,7 +5,6 @@
 
 mod blocking;
 mod functions;
-mod identity;
 mod internals;
 mod manifests;
 mod manual;
@@ -453,4 +452,15 @@ fn the_map_is_read_from_rows_and_items() {
     let map = map_of(readme).expect("there is a map");
     assert_eq!(map.into_iter().collect::<Vec<_>>(), ["base", "wire"]);
     assert!(map_of("# T\nno such heading").is_none());
+}
+
+#[test]
+fn the_mirror_leaves_the_messages_of_the_protocol_to_the_client() {
+    let sources = rust_files("src/mirror").into_iter();
+    let violations = sources.filter(|it| it.code.contains("thalweg_wire::messages"));
+
+    check(
+        "a request outside `client`",
+        violations.map(|it| it.path).collect(),
+    );
 }

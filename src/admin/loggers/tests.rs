@@ -80,60 +80,8 @@ fn loggers_are_listed_once_in_order_including_root_and_added_ones() {
     let all: Vec<&str> = loggers.all().map(|(name, _)| name).collect();
 
     assert!(all.is_sorted_by(|one, next| one < next), "{all:?}");
-    let renamed = RENAMED.iter().map(|(old, _)| *old).chain(RELEASED.lines());
-    let renamed: BTreeSet<&str> = renamed.filter(|old| !LOGGERS.contains(old)).collect();
-    assert_eq!(all.len(), LOGGERS.len() + renamed.len() + 2);
+    assert_eq!(all.len(), LOGGERS.len() + 2);
     assert!(all.contains(&ROOT) && all.contains(&"hyper"));
-}
-
-#[test]
-fn a_logger_that_was_renamed_is_found_by_its_old_name_too() {
-    let level = |loggers: &Loggers, wanted: &str| {
-        let found = loggers.all().find(|(name, _)| *name == wanted);
-        found.expect(wanted).1
-    };
-    for (old, today) in RENAMED {
-        assert!(LOGGERS.contains(today), "{today}");
-        let is_still_there = RENAMED.contains(&(old, old));
-        assert_eq!(LOGGERS.contains(old), is_still_there, "{old}");
-        let mut loggers = Loggers::default();
-
-        let edits = edited(&[(old, 0, Some("DEBUG"))], "1000").expect(old);
-        edits.into_iter().for_each(|edit| loggers.change(edit));
-
-        assert_eq!(level(&loggers, today), LogLevel::Debug, "{old}");
-        assert_eq!(level(&loggers, old), LogLevel::Debug, "{old}");
-        let is_set = loggers.set().any(|(name, _)| name == *old);
-        assert_eq!(is_set, is_still_there, "{old}");
-    }
-}
-
-#[test]
-fn a_moved_logger_follows_the_nearest_of_its_former_names_in_any_order() {
-    // As in `RUST_LOG`, any prefix is an ancestor.
-    let names = ["thalweg", "thalweg.c", "thalweg.cli", "thalweg.cli.peers"];
-    for nearest in 0..names.len() {
-        let mut loggers = Loggers::default();
-        let mut set = |name: &str, level| {
-            let (name, level) = (name.to_owned(), Some(level));
-            loggers.change(LoggerEdit { name, level });
-        };
-
-        set(names[nearest], LogLevel::Trace);
-        for farther in &names[..nearest] {
-            set(farther, LogLevel::Error);
-        }
-
-        let level = loggers.effective_level("thalweg.server.peers.join");
-        assert_eq!(level, LogLevel::Trace, "{}", names[nearest]);
-    }
-}
-
-#[test]
-fn every_name_that_a_release_had_is_known() {
-    for name in RELEASED.lines() {
-        assert!(Loggers::default().is_known(name), "{name}: see `RENAMED`");
-    }
 }
 
 #[test]

@@ -272,7 +272,7 @@ mod tests {
             assert_eq!(directives.filter(&directives.loggers).to_string(), filter);
         };
         // `thalweg.shard` is a former ancestor of `thalweg.peers`, and sets its level too.
-        let (peers, shard) = ("thalweg.peers", "thalweg.shard");
+        let shard = "thalweg.shard";
 
         check(DEFAULT, LogLevel::Info, &[], "info");
         check("", LogLevel::Off, &[], "off");
@@ -281,24 +281,14 @@ mod tests {
         check(
             "info,thalweg::shard=debug,hyper",
             LogLevel::Info,
-            &[
-                ("hyper", LogLevel::Trace),
-                (peers, LogLevel::Debug),
-                (shard, LogLevel::Debug),
-            ],
-            "thalweg::shard=debug,thalweg::peers=debug,hyper=trace,info",
+            &[("hyper", LogLevel::Trace), (shard, LogLevel::Debug)],
+            "thalweg::shard=debug,hyper=trace,info",
         );
         check(
             "[asked]=debug,thalweg::shard=off",
             LogLevel::Off,
-            &[(peers, LogLevel::Off), (shard, LogLevel::Off)],
-            "thalweg::shard=off,thalweg::peers=off,off,[asked]=debug",
-        );
-        check(
-            "info,thalweg::journal::recover=debug",
-            LogLevel::Info,
-            &[("thalweg.journal.recovery.recover", LogLevel::Debug)],
-            "thalweg::journal::recovery::recover=debug,info",
+            &[(shard, LogLevel::Off)],
+            "thalweg::shard=off,off,[asked]=debug",
         );
         for other in ["root=warn", "a.b=warn"] {
             check(other, LogLevel::Off, &[], &format!("{other},off"));

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::MetadataRequest;
-use thalweg::runtime::probe::free_ports;
+use thalweg_runtime::probe::free_ports;
 
 use crate::connection::{Connection, Received};
 

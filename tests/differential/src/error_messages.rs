@@ -1,7 +1,7 @@
 //! Checks that Thalweg's responses have an error message exactly when they have an error, wherever
 //! the protocol has the field.
 
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use crate::compare::keyed;
 use crate::run::Layout;

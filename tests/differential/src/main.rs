@@ -3,7 +3,7 @@
 //! message wherever the protocol has a field for one (`error_messages`).
 //!
 //! To add a script, add a function in `scripts/` and a line in its table. It runs over the versions
-//! in `thalweg::wire::versions`.
+//! in `thalweg_wire::versions`.
 //!
 //! After the scripts, single brokers are sent seeded random sequences (`sequences`).
 //!

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg::wire::batch::BatchHeader;
+use thalweg_wire::batch::BatchHeader;
 
 use crate::tree::{Node, bytes_of};
 
@@ -156,7 +156,7 @@ fn batches(text: &str, names: &Names) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg::wire::batch::BatchBuilder;
+    use thalweg_wire::batch::BatchBuilder;
 
     fn check(debug: &str, expected: &[(&str, &str)]) {
         let names = Names::from([("drawn-7".to_string(), "first".to_string())]);

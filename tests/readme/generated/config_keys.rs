@@ -1,10 +1,10 @@
 //! Writes the reference of config keys from the tables that validation and DescribeConfigs use.
 
-use thalweg::admin::group_table::{GROUP_CONFIGS, GroupKey, Range, Values};
-use thalweg::admin::security_table::{OF_BROKER, OF_LISTENER, SecurityDefinition, SecurityKind};
-use thalweg::admin::{BrokerKey, TOPIC_DEFAULTS, Update};
-use thalweg::log::config_table::{Bounds, ConfigKind};
-use thalweg::log::{ConfigKey, MIRROR_STATE, TOPIC_CONFIGS};
+use thalweg_admin::group_table::{GROUP_CONFIGS, GroupKey, Range, Values};
+use thalweg_admin::security_table::{OF_BROKER, OF_LISTENER, SecurityDefinition, SecurityKind};
+use thalweg_admin::{BrokerKey, TOPIC_DEFAULTS, Update};
+use thalweg_log::config_table::{Bounds, ConfigKind};
+use thalweg_log::{ConfigKey, MIRROR_STATE, TOPIC_CONFIGS};
 
 use super::{cell, section};
 

@@ -6,10 +6,10 @@
 use std::fs;
 use std::path::Path;
 
-use thalweg::base::limits::{
+use thalweg_base::limits::{
     GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX, TOPIC_SERIES_MAX,
 };
-use thalweg::base::reading::BUCKET_BOUNDS;
+use thalweg_base::reading::BUCKET_BOUNDS;
 
 use super::{ROOT, cell, section};
 

@@ -5,7 +5,7 @@ mod metrics;
 
 use std::fs;
 
-use thalweg::admin::BrokerKey;
+use thalweg_admin::BrokerKey;
 
 use super::ROOT;
 use super::blocks::table;

@@ -1,7 +1,7 @@
 //! Scripts for unsupported versions and malformed requests of any API.
 
-use thalweg::wire::ApiKey;
-use thalweg::wire::versions;
+use thalweg_wire::ApiKey;
+use thalweg_wire::versions;
 
 use super::Case;
 use crate::run::{Outcome, Raw, Run};

@@ -7,7 +7,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, FindCoordinatorRequest, GroupId, MetadataRequest,
 };
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::groups::wait_coordinator;

@@ -1,6 +1,6 @@
 //! AlterConfigs and IncrementalAlterConfigs for per-broker and cluster-wide configs.
 
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::configs::*;

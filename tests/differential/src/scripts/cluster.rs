@@ -15,7 +15,7 @@ use kafka_protocol::messages::list_partition_reassignments_request as moving;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::helpers::*;

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::groups::{group, stable, wait_coordinator};

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     ListConfigResourcesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use crate::run::{Outcome, Run};

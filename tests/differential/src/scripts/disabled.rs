@@ -4,7 +4,7 @@ use kafka_protocol::messages::AlterReplicaLogDirsRequest;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use crate::run::{Outcome, Run};

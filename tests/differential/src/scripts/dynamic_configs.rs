@@ -4,7 +4,7 @@
 //! All requests use `validate_only`, because new listeners or keystores would make Kafka
 //! unreachable.
 
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::configs::*;

@@ -2,8 +2,8 @@
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, ForgottenTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest};
-use thalweg::wire::ApiKey;
-use thalweg::wire::batch::Codec;
+use thalweg_wire::ApiKey;
+use thalweg_wire::batch::Codec;
 
 use super::Case;
 use super::helpers::*;

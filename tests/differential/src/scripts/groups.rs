@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use crate::run::{Outcome, Run, Stop};

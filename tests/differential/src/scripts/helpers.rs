@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     BrokerId, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 use uuid::Uuid;
 
 use crate::run::{Run, Stop, Topic};
@@ -44,7 +44,7 @@ pub fn records(run: &Run, count: i64) -> BatchBuilder {
 pub fn tampered(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     let mut changed = batch.to_vec();
     changed[at..at + bytes.len()].copy_from_slice(bytes);
-    let crc = thalweg::base::crc::crc32c(&changed[21..]);
+    let crc = thalweg_base::crc::crc32c(&changed[21..]);
     changed[17..21].copy_from_slice(&crc.to_be_bytes());
     Bytes::from(changed)
 }

@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs for the levels of a broker's loggers.
 
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::configs::*;

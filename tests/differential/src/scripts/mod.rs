@@ -30,9 +30,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use kafka_protocol::messages::ApiVersionsRequest;
-use thalweg::wire::ApiKey;
-use thalweg::wire::disabled::DisabledApi;
-use thalweg::wire::versions::{self, Versions};
+use thalweg_wire::ApiKey;
+use thalweg_wire::disabled::DisabledApi;
+use thalweg_wire::versions::{self, Versions};
 
 use crate::broker::Brokers;
 use crate::compare::ScriptId;

@@ -2,7 +2,7 @@
 //! compared byte by byte.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, DeleteTopicsRequest, GroupId};
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 use uuid::Uuid;
 
 use super::Case;

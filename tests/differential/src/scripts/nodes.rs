@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::broker::coordinator;
 use super::cluster::{elect, partitions_of, quorum_of, reassign};

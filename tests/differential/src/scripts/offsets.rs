@@ -9,8 +9,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::{
     BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
-use thalweg::wire::ApiKey;
-use thalweg::wire::batch::Codec;
+use thalweg_wire::ApiKey;
+use thalweg_wire::batch::Codec;
 
 use super::Case;
 use super::helpers::*;

@@ -3,8 +3,8 @@
 use kafka_protocol::messages::{
     InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
 };
-use thalweg::wire::ApiKey;
-use thalweg::wire::batch::{Codec, NewRecord};
+use thalweg_wire::ApiKey;
+use thalweg_wire::batch::{Codec, NewRecord};
 
 use super::Case;
 use super::broker::wait_transactions;
@@ -230,7 +230,7 @@ fn timestamps(run: &mut Run, version: i16) -> Outcome {
 }
 
 fn records_at(time: i64) -> bytes::Bytes {
-    thalweg::wire::batch::BatchBuilder::new()
+    thalweg_wire::batch::BatchBuilder::new()
         .value(time, b"dated")
         .build()
 }

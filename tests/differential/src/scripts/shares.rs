@@ -9,9 +9,9 @@ use kafka_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
-use thalweg::wire::batch::{self, BatchBuilder, BatchHeader};
-use thalweg::wire::shares::{
+use thalweg_wire::ApiKey;
+use thalweg_wire::batch::{self, BatchBuilder, BatchHeader};
+use thalweg_wire::shares::{
     AcknowledgementBatch, DescribeShareGroupOffsetsRequest, GroupToDescribe, NamedPartition,
     NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest, TopicToDescribe,
 };

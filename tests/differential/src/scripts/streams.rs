@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
-use thalweg::wire::streams::{
+use thalweg_wire::ApiKey;
+use thalweg_wire::streams::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, Subtopology, TaskIds, Topology,
 };
 

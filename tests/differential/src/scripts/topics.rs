@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::helpers::*;

@@ -7,7 +7,7 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, FetchRequest, ProduceRequest, TxnOffsetCommitRequest,
 };
-use thalweg::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 use super::Case;
 use super::groups::{group, wait_coordinator};

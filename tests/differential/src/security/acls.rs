@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde_json::{Value, json};
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use super::fixture::{MISSING, NAMES, SCRATCH};
 use crate::sequences::draw::{below, pick};

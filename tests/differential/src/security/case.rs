@@ -1,7 +1,7 @@
 //! A case: the steps that are played on both brokers, and the builder that generators use.
 
 use serde_json::Value;
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use super::answer::Detail;
 use super::fixture::{MISSING, NAMES};

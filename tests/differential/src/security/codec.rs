@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::schema::{Field, Kind, Message};
 

@@ -26,7 +26,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use crate::Arguments;
 use crate::broker::{Brokers, Shape};

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum;
 use serde_json::json;
-use thalweg::wire::disabled::DisabledApi;
-use thalweg::wire::versions::{APIS, find};
+use thalweg_wire::disabled::DisabledApi;
+use thalweg_wire::versions::{APIS, find};
 
 use super::acls::{
     ALTER, ALTER_CONFIGS, Acl, CLUSTER, CLUSTER_ACTION, CREATE, DELETE, DENY, DESCRIBE,

@@ -1,6 +1,6 @@
 //! Random choices for the generators.
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 pub fn below(random: &mut Random, bound: usize) -> usize {
     random.below(bound as u64) as usize

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use super::Player;
 use super::client::{Backoff, Client, Fallible, succeeded};

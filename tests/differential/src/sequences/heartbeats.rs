@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::streams::{
+use thalweg_wire::streams::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, Subtopology, TaskIds, Topology,
 };
 use uuid::Uuid;

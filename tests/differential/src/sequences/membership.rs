@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::DeleteGroupsRequest;
 use kafka_protocol::protocol::StrBytes;
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use super::client::{Backoff, Client, Fallible, first_error, succeeded};
 use super::draw::{below, pick};

@@ -31,7 +31,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 
 use client::{Client, Fallible};
 use heartbeats::Protocol;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     DescribeTransactionsResponse, EndTxnRequest, InitProducerIdRequest, TransactionalId,
     TxnOffsetCommitRequest,
 };
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::client::{Client, Fallible, first_error, succeeded};
 use super::offsets::Commit;

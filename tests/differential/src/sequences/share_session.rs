@@ -1,7 +1,7 @@
 //! The share session of one member (KIP-932): it acquires records and acknowledges them.
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg::wire::shares::{
+use thalweg_wire::shares::{
     AcknowledgementBatch, NamedPartition, NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest,
     ShareFetchResponse,
 };

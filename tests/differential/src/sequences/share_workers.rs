@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::client::{Backoff, Fallible, succeeded};
 use super::membership::Group;

@@ -3,8 +3,8 @@
 
 use kafka_protocol::messages::DeleteShareGroupOffsetsRequest;
 use kafka_protocol::messages::delete_share_group_offsets_request as deletion;
-use thalweg::base::random::Random;
-use thalweg::wire::batch::BatchBuilder;
+use thalweg_base::random::Random;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::Player;
 use super::client::{Client, Fallible, first_error};

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ListOffsetsResponse,
     ProduceResponse, TopicName,
 };
-use thalweg::base::random::Random;
+use thalweg_base::random::Random;
 use uuid::Uuid;
 
 use super::client::{Client, Fallible, first_error, succeeded};

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::fetch_response::PartitionData;
-use thalweg::base::random::Random;
-use thalweg::wire::batch::BatchHeader;
+use thalweg_base::random::Random;
+use thalweg_wire::batch::BatchHeader;
 
 use super::Player;
 use super::client::{Client, Fallible, succeeded};

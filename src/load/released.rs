@@ -1,4 +1,4 @@
-//! The released entry points. They send fixed batches, and most use the process-wide identity.
+//! The released entry points, which send fixed batches. `run_with` can replace them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,9 +6,8 @@ use std::time::Duration;
 use super::admin::Admin;
 use super::{Batching, LoadError, Observer, Options, Outcome, Plan, WindowScope, run_with};
 use thalweg_client::Connector;
-use thalweg_client::compat::installed;
 
-/// Runs `plan` with the installed `ClientSecurity`, and verifies the records. An error means that
+/// Runs `plan` without TLS or a login, and verifies the records. An error means that
 /// the run produced no outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
     run_with_scope(plan, WindowScope::Leader, observer)
@@ -21,7 +20,7 @@ pub fn run_with_scope(
     scope: WindowScope,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    run_as(plan, scope, &installed(), observer)
+    run_as(plan, scope, &Connector::plaintext(), observer)
 }
 
 /// Runs `plan` like `run_with`, with `Batching::Fixed`.
@@ -40,13 +39,13 @@ pub fn run_as(
 }
 
 impl Admin {
-    /// Connects with the installed `ClientSecurity`.
+    /// Connects without TLS or a login.
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        Self::connect_as(address, &installed())
+        Self::connect_as(address, &Connector::plaintext())
     }
 
     /// Connects like `connect`, with `timeout` for the connection and for each response.
     pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
-        Self::open(address, &installed(), timeout)
+        Self::open(address, &Connector::plaintext(), timeout)
     }
 }
