@@ -197,13 +197,6 @@ impl Journal {
         })
     }
 
-    /// Returns the parts of `stream` that can be rewritten now.
-    pub fn settled_extents(&self, stream: StreamId) -> impl Iterator<Item = Extent> {
-        let settled = self.extents(stream);
-        let settled = settled.take_while(|(_, reach)| *reach == Reach::Now);
-        settled.map(|(extent, _)| extent)
-    }
-
     /// Returns the end of the last part of `stream` whose segment a restart does not replay.
     pub fn settled_end(&self, stream: StreamId) -> Index {
         let replay_from = self.writer.replay_from();

@@ -118,7 +118,7 @@ impl From<ClientError> for LoadError {
                 Err(()) => Self::Wire(WireError::UnknownApi { key }),
             },
             ClientError::Framing(what) => Self::Reply(what),
-            ClientError::Security(why) => Self::Security(why),
+            ClientError::Security(why) | ClientError::LoginFailed(why) => Self::Security(why),
             ClientError::Encode(error) | ClientError::Decode(error) => Self::Wire(error),
         }
     }

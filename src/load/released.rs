@@ -1,7 +1,6 @@
 //! The released entry points, which send fixed batches. `run_with` can replace them.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use super::admin::Admin;
 use super::{Batching, LoadError, Observer, Options, Outcome, Plan, WindowScope, run_with};
@@ -42,10 +41,5 @@ impl Admin {
     /// Connects without TLS or a login.
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
         Self::connect_as(address, &Connector::plaintext())
-    }
-
-    /// Connects like `connect`, with `timeout` for the connection and for each response.
-    pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
-        Self::open(address, &Connector::plaintext(), timeout)
     }
 }

@@ -95,17 +95,6 @@ impl Partitions {
         }
     }
 
-    /// Planted bug: truncates to the local high watermark, as if later records were uncommitted.
-    pub fn cut_unshown(&mut self, journal: &mut Journal, set: SetId) {
-        for history in self.histories(set) {
-            let high_watermark = self
-                .find(history.stream)
-                .map_or(history.end, |it| it.high_watermark);
-            let _ =
-                self.truncate_to_leader(journal, history.stream, (history.start, high_watermark));
-        }
-    }
-
     pub fn set_of(&self, stream: StreamId) -> Option<SetId> {
         self.find(stream)?.set()
     }

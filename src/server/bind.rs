@@ -206,17 +206,6 @@ pub fn shown(bound: &Listeners) -> Vec<String> {
     shown.collect()
 }
 
-/// Warns of each address that other machines can reach, for listeners without authentication.
-pub fn warn_if_open(listeners: &Listeners) {
-    for address in listeners.addresses() {
-        if !address.ip().is_loopback() {
-            thalweg_base::warn!(
-                "{address} is reachable from other machines without authentication"
-            );
-        }
-    }
-}
-
 pub(crate) fn warn_if_no_secret(peers: Option<&PeerList>) {
     for warning in peers.into_iter().flat_map(PeerList::secret_warnings) {
         thalweg_base::warn!("{warning}");

@@ -110,11 +110,6 @@ impl TlsSettings {
         files.dedup();
         files
     }
-
-    /// Returns the file with the private key, which other users should not be able to read.
-    pub fn key_file(&self) -> Option<PathBuf> {
-        self.key.as_ref()?.path()
-    }
 }
 
 impl Source {

@@ -11,6 +11,7 @@ mod manual;
 mod planted;
 mod source;
 mod submodules;
+mod unused;
 mod vocabulary;
 mod web;
 
