@@ -4,12 +4,12 @@
 //! caches; a core runs one or more shards. Shards communicate by messages. The data path takes no
 //! locks.
 //!
-//! All logic of a shard is one state machine, `thalweg_runtime::Machine`: events in (bytes received, disk
-//! completions, messages from other shards, timers), actions out (receive, send, disk operations,
-//! messages). The machine never blocks and never reads a clock. Three drivers run it: io_uring in
-//! production, epoll and threads where io_uring is unavailable, and a simulator that controls disk,
-//! network and time and replays any run from its seed. The cargo feature `glommio` adds a driver on
-//! that crate.
+//! All logic of a shard is one state machine, the runtime's `Machine`: events in (bytes received,
+//! disk completions, messages from other shards, timers), actions out (receive, send, disk
+//! operations, messages). The machine never blocks and never reads a clock. Three drivers run it:
+//! io_uring in production, epoll and threads where io_uring is unavailable, and a simulator that
+//! controls disk, network and time and replays any run from its seed. The cargo feature `glommio`
+//! adds a driver on that crate.
 //!
 //! # The library
 //!

@@ -12,27 +12,27 @@ use super::in_force::InForce;
 
 /// The keys, sorted by name.
 pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
-    key(DEAD_NODE_KEY, Long, "1800000")
+    key(DEAD_NODE_KEY, Long, "1800000").not_in_kafka()
         .bounds(Between(100, 1 << 40))
         .dynamic()
         .doc(
             "How long a node must be the only one that is down before its replicas move to others.",
         ),
-    key(DELAY_KEY, Long, "300000")
+    key(DELAY_KEY, Long, "300000").not_in_kafka()
         .bounds(Between(100, 1 << 40))
         .dynamic()
         .doc(
             "How long a cluster must be healthy, and without manual placements, before each check \
              of its balance.",
         ),
-    key(ENABLE_KEY, Boolean, "true").dynamic().doc(
+    key(ENABLE_KEY, Boolean, "true").not_in_kafka().dynamic().doc(
         "The controller moves leaders and replicas until the nodes are evenly loaded, and \
              replaces dead nodes.",
     ),
-    key(EXCLUDED_KEY, List, "")
+    key(EXCLUDED_KEY, List, "").not_in_kafka()
         .dynamic()
         .doc("Topics whose replicas and leaders balancing leaves where they are."),
-    key(RATE_KEY, Long, "33554432").at_least(1).dynamic().doc(
+    key(RATE_KEY, Long, "33554432").not_in_kafka().at_least(1).dynamic().doc(
         "Bytes a second that a node receives for balancing, or for a node that is being emptied or \
          replaced.",
     ),

@@ -45,6 +45,8 @@ pub struct BrokerKey {
     pub update: Update,
     /// Whether the key has an effect. If not, it is only accepted and reported.
     pub acts: bool,
+    /// Whether Kafka has this key too.
+    pub is_kafkas: bool,
     pub doc: &'static str,
 }
 
@@ -139,14 +141,6 @@ impl BrokerKey {
             None => self.name.replace('.', "-"),
         }
     }
-
-    /// Returns whether Kafka has this key too.
-    pub fn is_kafkas(&self) -> bool {
-        let has_table = [BALANCE_CONFIGS, CONSOLE_CONFIGS, DISK_CONFIGS]
-            .iter()
-            .any(|it| it.contains(self));
-        !THALWEG_KEYS.contains(&self.name) && !has_table
-    }
 }
 
 /// Returns a name in Kafka's style. Container images take keys in the form KAFKA_NUM_PARTITIONS.
@@ -165,6 +159,7 @@ pub(super) const fn key(name: &'static str, kind: ConfigKind, default: &'static 
         bounds: Bounds::Any,
         update: Update::ReadOnly,
         acts: true,
+        is_kafkas: true,
         doc: "",
     }
 }
@@ -178,6 +173,12 @@ impl BrokerKey {
     /// Sets the key's TOML and flag name.
     pub(super) const fn short(mut self, name: &'static str) -> Self {
         self.short = Some(name);
+        self
+    }
+
+    /// Marks a key that Kafka does not have.
+    pub(super) const fn not_in_kafka(mut self) -> Self {
+        self.is_kafkas = false;
         self
     }
 
@@ -216,38 +217,6 @@ impl BrokerKey {
     }
 }
 
-/// The keys that Kafka does not have, among those in tables that also hold Kafka's. A new field in
-/// `BrokerKey` would break the programs that construct or destructure that released struct.
-const THALWEG_KEYS: [&str; 27] = [
-    "allow.buffered",
-    "cache.bytes",
-    "client.workarounds.enable",
-    "compression.validation.enable",
-    "cores",
-    "cpu.pinning.enable",
-    "create.topics",
-    "driver",
-    "idle.poll.us",
-    "index.cache.bytes",
-    "journal.pack.enable",
-    "journal.sort.delay.ms",
-    "journal.sort.enable",
-    "listener.ids.max",
-    "listener.layout",
-    "log.scrub.interval.ms",
-    "log.scrub.max.bytes.per.second",
-    "metrics",
-    "metrics.allow.remote",
-    "peer.address",
-    "peer.join",
-    "peer.secret.file",
-    "remote.log.storage.metadata.credentials.enable",
-    "remote.log.storage.url",
-    "request.memory.bytes",
-    "shards",
-    "zero.copy.send",
-];
-
 /// The longest name for which a correction is suggested. Known names have up to 92 characters.
 const NAME_CHARS_MAX: usize = 120;
 
@@ -281,11 +250,6 @@ mod tests {
         }
         let twice = |name: &&&str| BrokerKey::find(name).is_some();
         assert_eq!(IGNORED_KEYS.iter().find(twice), None);
-        assert!(
-            THALWEG_KEYS
-                .iter()
-                .all(|name| BrokerKey::find(name).is_some())
-        );
     }
 
     #[test]

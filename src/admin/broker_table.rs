@@ -19,6 +19,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
              that the client reached, and localhost to clients from a container's gateway.",
         ),
     key("allow.buffered", Boolean, "false")
+        .not_in_kafka()
         .doc("Where the file system refuses direct I/O, go through the page cache with fdatasync."),
     key("authorizer.class.name", String, "").doc(
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs. Empty allows all.",
@@ -31,9 +32,11 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "This node's rack or zone. The replicas of a new partition are placed in different racks.",
     ),
     optional("cache.bytes", Long)
+        .not_in_kafka()
         .at_least(1 << 20)
         .doc("Memory for caching recent writes, over all shards. Not set: up to 40 % of memory."),
     key("client.workarounds.enable", Boolean, "true")
+        .not_in_kafka()
         .doc("Help librdkafka and franz-go to find new leaders sooner; see compatibility.md."),
     key("connections.max.idle.ms", Long, "600000")
         .doc("A connection without requests is closed after this time; below 0: never."),
@@ -51,13 +54,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
              numbers. Not set, or one: this node is alone. With a single role in process.roles: \
              the controllers.",
         ),
-    optional("cores", Int).bounds(Between(1, 256)).doc(
+    optional("cores", Int).not_in_kafka().bounds(Between(1, 256)).doc(
         "Cores to run on, one thread each. Not set: the CPUs that this process may use, but at \
          most one for each 128 MiB of memory beyond the first 64.",
     ),
     optional("cpu.pinning.enable", Boolean)
+        .not_in_kafka()
         .doc("Pin each thread to one CPU. Not set: only if the broker uses every CPU that it may."),
-    key("create.topics", List, "").doc(
+    key("create.topics", List, "").not_in_kafka().doc(
         "Topics that the start creates unless they exist: NAME:PARTITIONS:REPLICAS each, then \
          optionally :CLEANUP_POLICY and any :KEY=VALUE.",
     ),
@@ -69,6 +73,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         ),
     key("delete.topic.enable", Boolean, "true").doc("Topics may be deleted."),
     key("driver", String, "auto")
+        .not_in_kafka()
         .bounds(OneOf(&["auto", "uring", "threads", "glommio"]))
         .doc(
             "The I/O driver: `uring`; `threads`, which is slower but works without io_uring; \
@@ -152,39 +157,43 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .at_least(1)
         .doc("The session timeout of share group members."),
     key("idle.poll.us", Int, "100")
+        .not_in_kafka()
         .bounds(Between(0, 1_000))
         .doc(
             "How long an idle core busy-polls when it expects work soon; 0: never. With the driver \
              `glommio`, a pinned core always polls for this time, and others never.",
         ),
     key("index.cache.bytes", Long, "134217728")
+        .not_in_kafka()
         .at_least(1 << 20)
         .doc("Memory of each shard for the indexes of sealed segments."),
-    optional("journal.pack.enable", Boolean).doc(
-        "Pack the indexes of sorted segments, which saves 110 bytes per batch. This is journal \
-         format 4, and cannot be undone. Not set: on, unless the data directory was created \
-         without support for it.",
-    ),
+    key("journal.pack.enable", Boolean, "true")
+        .not_in_kafka()
+        .without_effect()
+        .doc("The indexes of sorted segments are always packed."),
     key("journal.sort.delay.ms", Long, "10000")
+        .not_in_kafka()
         .bounds(Between(0, 315_360_000_000))
         .dynamic()
         .doc(
             "How long a segment's live bytes must stay the same before it is sorted. Reclaiming \
              its dead bytes waits for at most 10 s.",
         ),
-    optional("journal.sort.enable", Boolean).dynamic().doc(
-        "Sort sealed segments by partition, for cheap replays. Not set: on, unless the data \
-         directory was created without support for it.",
-    ),
+    key("journal.sort.enable", Boolean, "true")
+        .not_in_kafka()
+        .dynamic()
+        .doc("Sort sealed segments by partition, for cheap replays."),
     key("leader.replication.throttled.rate", Long, LONG_MAX)
         .at_least(0)
         .dynamic()
         .doc("Bytes a second that a node sends to throttled replicas that are not in the ISR."),
     key("listener.ids.max", Int, "8")
+        .not_in_kafka()
         .bounds(Between(1, 1000))
         .without_effect()
         .doc("A node is one broker, unless listener.layout is `ports`."),
     key("listener.layout", String, "auto")
+        .not_in_kafka()
         .bounds(OneOf(&["auto", "core", "node", "ports"]))
         .doc(
             "How this node appears to clients: `node`, as one broker; `ports`, as a broker per \
@@ -224,10 +233,12 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
              less.",
         ),
     key("log.scrub.interval.ms", Long, "604800000")
+        .not_in_kafka()
         .bounds(Between(0, 315_360_000_000))
         .dynamic()
         .doc("How long the scrub takes to read and check all stored records once; 0: no scrub."),
     key("log.scrub.max.bytes.per.second", Long, "33554432")
+        .not_in_kafka()
         .at_least(1)
         .dynamic()
         .doc(
@@ -259,8 +270,9 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .at_least(0)
         .doc("The maximum number of cached fetch sessions."),
     optional("metrics", String)
+        .not_in_kafka()
         .doc("Where metrics and health are served over HTTP: HOST:PORT. Not set: nowhere."),
-    key("metrics.allow.remote", Boolean, "false").doc(
+    key("metrics.allow.remote", Boolean, "false").not_in_kafka().doc(
         "Allow metrics on a non-local address without metrics.login, so that anyone who reaches \
          the port can read them.",
     ),
@@ -301,14 +313,15 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
             "The replication factor with which the internal topics are created, unless that of \
              transactions or share groups is set higher; capped at the number of nodes.",
         ),
-    optional("peer.address", String).doc(
+    optional("peer.address", String).not_in_kafka().doc(
         "HOST:PORT on which this node listens for the other nodes, if `peers` is not set. Without \
          `join`, a new node starts a cluster that others can join.",
     ),
-    optional("peer.join", String).short("join").doc(
+    optional("peer.join", String).not_in_kafka().short("join").doc(
         "HOST:PORT, the peer address of any node of a running cluster, which this node joins.",
     ),
     optional("peer.secret.file", String)
+        .not_in_kafka()
         .doc("A file with the shared secret by which the nodes authenticate each other."),
     key("process.roles", List, "broker,controller")
         .bounds(SomeOf(&["broker", "controller"]))
@@ -328,12 +341,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
          their client.rack. Any other value, or none, leaves them with the leader.",
     ),
     optional("request.memory.bytes", Long)
+        .not_in_kafka()
         .at_least(109_051_904)
         .doc(
             "Memory per shard for in-flight requests, and as much again for Fetch responses. Not \
              set: the shard's share of an eighth of memory, at most 256 MiB.",
         ),
     optional("shards", Int)
+        .not_in_kafka()
         .bounds(Between(1, 256))
         .doc("Shards of a new data directory. Not set: as many as cores."),
     optional("share.coordinator.state.topic.min.isr", Short)
@@ -364,6 +379,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .at_least(1)
         .doc("How long an idle transactional id is remembered."),
     key("zero.copy.send", String, "auto")
+        .not_in_kafka()
         .bounds(OneOf(&["auto", "on", "off"]))
         .doc(
             "Zero-copy sends from 16 KiB up: `on`; `off`; `auto`, unless the kernel copies anyway. \

@@ -11,10 +11,12 @@ pub const DISK_PERCENT: &str = "log.retention.disk.percent";
 /// The keys, sorted by name.
 pub(super) const DISK_CONFIGS: &[BrokerKey] = &[
     key(DISK_MIN_MS, Long, "600000")
+        .not_in_kafka()
         .bounds(Between(0, 1 << 40))
         .dynamic()
         .doc("The age below which log.retention.disk.percent deletes no record."),
     key(DISK_PERCENT, Int, "-1")
+        .not_in_kafka()
         .bounds(Between(-1, 99))
         .dynamic()
         .doc(

@@ -24,12 +24,12 @@ pub(super) const TIER_CONFIGS: &[BrokerKey] = &[
         .at_least(1)
         .dynamic()
         .doc("The maximum rate at which this node reads records from tiered storage."),
-    key(METADATA_CREDENTIALS, Boolean, "false").doc(
+    key(METADATA_CREDENTIALS, Boolean, "false").not_in_kafka().doc(
         "Without other credentials, ask the metadata service of the cloud machine or container.",
     ),
     key(SYSTEM_ENABLE, Boolean, "false")
         .doc("Tiered storage. remote.log.storage.url turns it on, unless this is set to false."),
-    optional(STORE_URL, String).doc(
+    optional(STORE_URL, String).not_in_kafka().doc(
         "The bucket of tiered storage, with an optional prefix: s3://BUCKET/PREFIX, gs://..., \
          az://CONTAINER/PREFIX, or file:///DIRECTORY for a trial. Keys of the form \
          remote.log.storage.option.NAME set the endpoint, region or credentials, and are never \

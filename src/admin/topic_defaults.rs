@@ -15,7 +15,7 @@ pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
     topic_default("compression.gzip.level"),
     topic_default("compression.lz4.level"),
     topic_default("compression.type"),
-    topic_default("compression.validation.enable"),
+    topic_default("compression.validation.enable").not_in_kafka(),
     topic_default("compression.zstd.level"),
     topic_default("log.cleaner.delete.retention.ms"),
     topic_default("log.cleaner.max.compaction.lag.ms"),

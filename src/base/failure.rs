@@ -25,36 +25,58 @@ pub const EXIT_CODES: [(u8, &str); 8] = [
 ];
 
 /// A command's error: a message for the user and an exit code.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub message: String,
     pub code: u8,
+    pub cause: Cause,
+}
+
+/// Why a request to a broker has failed, for the callers that choose by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A broker responded with this error code.
+    Broker(i16),
+    /// The SASL login failed.
+    LoginFailed,
+    /// A response had no error, but lacked the topic, group or other item.
+    NotFound,
+    Other,
 }
 
 impl Failure {
-    /// Creates a non-retriable failure.
-    pub fn failed(message: impl Into<String>) -> Self {
+    pub fn new(code: u8, message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
-            code: FAILED,
+            code,
+            cause: Cause::Other,
         }
+    }
+
+    #[must_use]
+    pub fn caused_by(self, cause: Cause) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// Creates the failure for an item that does not exist. `item` may end with advice.
+    pub fn not_found(item: impl std::fmt::Display) -> Self {
+        Self::failed(format!("there is no {item}")).caused_by(Cause::NotFound)
+    }
+
+    /// Creates a non-retriable failure.
+    pub fn failed(message: impl Into<String>) -> Self {
+        Self::new(FAILED, message)
     }
 
     /// Creates a usage error, with the same exit code that clap uses.
     pub fn usage(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: USAGE,
-        }
+        Self::new(USAGE, message)
     }
 
     /// Creates a retriable failure (EX_TEMPFAIL): a broker is unreachable or sent a retriable
     /// error.
     pub fn try_again(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: TRY_AGAIN,
-        }
+        Self::new(TRY_AGAIN, message)
     }
 
     /// Returns true if the failure was created by `try_again`.
@@ -64,25 +86,16 @@ impl Failure {
 
     /// Creates a failure for an unmet system requirement (EX_UNAVAILABLE).
     pub fn unavailable(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: UNAVAILABLE,
-        }
+        Self::new(UNAVAILABLE, message)
     }
 
     /// Creates a failure for an invalid configuration (EX_CONFIG).
     pub fn config(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: CONFIG,
-        }
+        Self::new(CONFIG, message)
     }
 
     /// Creates a failure for an unusable data directory (EX_CANTCREAT).
     pub fn data_dir(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: CANT_CREATE,
-        }
+        Self::new(CANT_CREATE, message)
     }
 }

@@ -42,7 +42,6 @@ pub use id::{NodeId, ShardId};
 pub use map::IdMap;
 pub use plant::is_planted;
 pub use quote::{Quoted, is_printable};
-pub use reading::LabelledMetric;
 pub use reading::{Metric, MetricKind, Reading, ReadingValue, SpanHistogram};
 pub use time::{LogThrottle, Now, Span, Ticks, WallMs};
 pub use unit::{ByteCount, Position};

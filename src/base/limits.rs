@@ -455,9 +455,6 @@ pub const LINGER_BYTES_MAX: ByteCount = ByteCount::mib(4);
 /// Connections of a listener that was closed get their outstanding replies within this time.
 pub const LISTENER_END_WAIT: Span = Span::seconds(5);
 
-/// The default of `listener.ids.max`, which has no effect.
-pub const LISTENER_IDS_MAX: u16 = 8;
-
 /// A connection moves only if over 90 % of its last 64 requests belong to one other shard,
 /// and at most once in 10 s.
 pub const STEERING_REQUESTS: usize = 64;

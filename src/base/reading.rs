@@ -11,6 +11,8 @@ pub struct Metric {
     pub name: &'static str,
     pub help: &'static str,
     pub kind: MetricKind,
+    /// The names of the labels that the metric has besides the shard.
+    pub labels: &'static [&'static str],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,39 +24,31 @@ pub enum MetricKind {
 }
 
 impl Metric {
+    const fn new(name: &'static str, help: &'static str, kind: MetricKind) -> Self {
+        Self {
+            name,
+            help,
+            kind,
+            labels: &[],
+        }
+    }
+
     pub const fn counter(name: &'static str, help: &'static str) -> Self {
-        let kind = MetricKind::Counter;
-        Self { name, help, kind }
+        Self::new(name, help, MetricKind::Counter)
     }
 
     pub const fn gauge(name: &'static str, help: &'static str) -> Self {
-        let kind = MetricKind::Gauge;
-        Self { name, help, kind }
+        Self::new(name, help, MetricKind::Gauge)
     }
 
     pub const fn histogram(name: &'static str, help: &'static str) -> Self {
-        let kind = MetricKind::Histogram;
-        Self { name, help, kind }
+        Self::new(name, help, MetricKind::Histogram)
     }
 
-    /// Adds the names of the labels that the metric has besides the shard.
-    pub const fn by(self, labels: &'static [&'static str]) -> LabelledMetric {
-        LabelledMetric {
-            metric: self,
-            labels,
-        }
+    pub const fn by(self, labels: &'static [&'static str]) -> Self {
+        Self { labels, ..self }
     }
-}
 
-/// The definition of a metric with labels. `Metric` is released, and cannot gain a field.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct LabelledMetric {
-    pub metric: Metric,
-    pub labels: &'static [&'static str],
-}
-
-impl LabelledMetric {
     pub fn whole(&'static self, label: impl Into<String>, value: u64) -> Reading {
         self.reading(label.into(), ReadingValue::Whole(value))
     }
@@ -69,7 +63,7 @@ impl LabelledMetric {
 
     fn reading(&'static self, label: String, value: ReadingValue) -> Reading {
         assert_eq!(self.labels.len(), 1, "a reading has one label");
-        Reading::new(&self.metric, value).of(self.labels[0], label)
+        Reading::new(self, value).of(self.labels[0], label)
     }
 }
 

@@ -111,11 +111,7 @@ pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
     }
     findings.extend(storage::check_shards(&options.data_dir));
     let has_metrics = options.metrics.is_some();
-    findings.extend(journals::check(
-        &options.data_dir,
-        &file.broker,
-        has_metrics,
-    ));
+    findings.extend(journals::check(&options.data_dir, has_metrics));
     if let Some(address) = &options.metrics {
         findings.extend(pacing::check(address)?);
     }

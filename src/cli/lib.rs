@@ -90,10 +90,7 @@ fn print_line(line: impl Display) -> Result<(), Failure> {
 /// the exit code that a shell reports for SIGPIPE.
 fn stdout_failure(error: std::io::Error) -> Failure {
     match error.kind() {
-        ErrorKind::BrokenPipe => Failure {
-            message: String::new(),
-            code: CLOSED_PIPE,
-        },
+        ErrorKind::BrokenPipe => Failure::new(CLOSED_PIPE, ""),
         _ => Failure::failed(format!(
             "cannot write to standard output: {error}; free some space or write elsewhere, then \
              run the command again"

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cause::not_found;
 use crate::failures::connection_failure;
 use crate::{
     ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, Waiting, address_of,
@@ -62,7 +61,7 @@ impl Client {
                 id => format!("{id} (node {})", numbers.of(id)),
             });
             let ids: Vec<String> = ids.collect();
-            return Err(not_found(format!(
+            return Err(Failure::not_found(format!(
                 "broker {id}; there are {}",
                 ids.join(", ")
             )));

@@ -20,9 +20,11 @@ pub enum ClientError {
     },
     /// The peer violates the framing of the Kafka protocol, in the given way.
     Framing(&'static str),
-    /// TLS or the login failed, and would fail again. Has the cause and the client property to
+    /// TLS or SASL failed, and would fail again. Has the cause and the client property to
     /// change, and no secret.
     Security(String),
+    /// The broker has rejected the credentials. Has the same text as `Security`.
+    LoginFailed(String),
     Encode(WireError),
     Decode(WireError),
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
-use crate::cause::rejected;
 use crate::responses::Entries;
 use crate::{ClientError, Connection, Connector, Failure};
+use thalweg_base::failure::Cause;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::awaited::Awaited;
 
@@ -61,12 +61,13 @@ impl Connector {
         } else {
             format!(": {}", details.join("; "))
         };
-        let message = rejected(what, code) + &suffix;
-        if error.is_some_and(is_transient) {
-            Failure::try_again(message)
-        } else {
-            Failure::failed(message)
-        }
+        let name = error.map_or("an unknown error", ErrorCode::name);
+        let message = format!("{what}: {name} ({code}){suffix}");
+        let failure = match error.is_some_and(is_transient) {
+            true => Failure::try_again(message),
+            false => Failure::failed(message),
+        };
+        failure.caused_by(Cause::Broker(code))
     }
 
     /// Words a denial by the broker's authorizer, with the user and the ACLs that it needs.
@@ -116,6 +117,11 @@ pub(crate) fn connection_failure(
     connector: &Connector,
     error: ClientError,
 ) -> Failure {
+    let refused = |why: String| {
+        Failure::config(format!(
+            "{address}: {why} (client properties: --command-config FILE)"
+        ))
+    };
     Failure::failed(match error {
         ClientError::Unreachable(_, error) | ClientError::Io(error) => {
             let waited = connection.map_or(connector.config.timeout, Connection::timeout);
@@ -128,11 +134,8 @@ pub(crate) fn connection_failure(
             "{address} does not speak Kafka: give the address of a broker's listener with \
              --bootstrap-server"
         ),
-        ClientError::Security(why) => {
-            return Failure::config(format!(
-                "{address}: {why} (client properties: --command-config FILE)"
-            ));
-        }
+        ClientError::LoginFailed(why) => return refused(why).caused_by(Cause::LoginFailed),
+        ClientError::Security(why) => return refused(why),
         ClientError::Encode(error) => format!("cannot encode the request: {error}"),
         ClientError::Decode(error) => format!("{address}: {error}"),
     })

@@ -15,7 +15,6 @@
 //! Those block, and `nonblocking` talks to many brokers at once. Both route by `leaders`, retry by
 //! `retry`, build their messages with `requests`, and read them with `responses`.
 
-mod cause;
 mod client;
 mod connector;
 mod failures;
@@ -64,7 +63,6 @@ use thalweg_wire::StrBytes;
 
 pub use admin::Admin;
 pub use bootstrap::first_answer;
-pub use cause::{Cause, cause_of, not_found};
 pub use client::Client;
 pub use cluster::{Cluster, METADATA_AGE_MAX, Round};
 pub use connection::{Connection, ConnectionConfig};
@@ -74,7 +72,6 @@ pub use coordinator::Coordinator;
 pub use error::ClientError;
 pub use failures::{Interface, shown, waits};
 pub use leaders::{RoutingTable, by_leader, metadata_request};
-pub use login::LOGIN_FAILED;
 pub use membership::Membership;
 pub use node_numbers::NodeNumbers;
 pub use pool::Pool;

@@ -12,8 +12,6 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::client::{self, Message};
 use thalweg_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
-/// How the message of a rejected login begins.
-pub const LOGIN_FAILED: &str = "the login failed";
 /// The SaslHandshake version after which tokens travel in SaslAuthenticate.
 pub(crate) const SASL_HANDSHAKE_VERSION: i16 = 1;
 /// The correlation id of SASL requests, from the range that Java reserves for them.
@@ -133,6 +131,6 @@ impl Login {
 
     fn failed(&self, cause: &str) -> ClientError {
         let remedy = self.credentials.remedy();
-        ClientError::Security(format!("{LOGIN_FAILED} ({cause}): {remedy}"))
+        ClientError::LoginFailed(format!("the login failed ({cause}): {remedy}"))
     }
 }

@@ -5,30 +5,30 @@ use std::sync::Arc;
 
 use thalweg_base::activity::GroupActivity;
 use thalweg_base::limits::{GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX};
-use thalweg_base::{LabelledMetric, Metric, ShardId, WallMs};
+use thalweg_base::{Metric, ShardId, WallMs};
 
 use super::labels::Labels;
 use super::status_notes::status_of;
 use super::text::add_samples;
 
-static MEMBERS: LabelledMetric =
+static MEMBERS: Metric =
     Metric::gauge("thalweg_group_members", "Members of the group.").by(&["group"]);
-static REBALANCES: LabelledMetric = Metric::counter(
+static REBALANCES: Metric = Metric::counter(
     "thalweg_group_rebalances_total",
     "Rebalances of the group while this node has been its coordinator.",
 )
 .by(&["group"]);
-static STATUS: LabelledMetric = Metric::gauge(
+static STATUS: Metric = Metric::gauge(
     "thalweg_group_status",
     "1 for the group's status: ok, unknown, rewound, falling_behind, stopped or stalled.",
 )
 .by(&["group", "status"]);
-static LAG_RECORDS: LabelledMetric = Metric::gauge(
+static LAG_RECORDS: Metric = Metric::gauge(
     "thalweg_group_lag_records",
     "Offsets that the group has not committed, summed over the topic's partitions.",
 )
 .by(&["group", "topic"]);
-static LAG_SECONDS: LabelledMetric = Metric::gauge(
+static LAG_SECONDS: Metric = Metric::gauge(
     "thalweg_group_lag_seconds",
     "Age of the oldest record that the group has not committed, or 0 if there is none. A \
      partition's last record is left out if a consumer outside any group has committed its offset.",

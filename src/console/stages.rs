@@ -9,10 +9,10 @@ use super::text::{add_header, add_histogram, labels};
 use thalweg_base::stages::{
     SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
-use thalweg_base::{LabelledMetric, Metric, ShardId, Span, SpanHistogram, WallMs};
+use thalweg_base::{Metric, ShardId, Span, SpanHistogram, WallMs};
 use thalweg_runtime::durations::StageDurations;
 
-static STAGE_SECONDS: LabelledMetric = Metric::histogram(
+static STAGE_SECONDS: Metric = Metric::histogram(
     "thalweg_request_stage_seconds",
     "Time that Produce and Fetch requests spent in each stage. A request counts in every stage of \
      its API, and the stages add up to its total.",
@@ -70,12 +70,12 @@ impl Stages {
 
     /// Appends the histograms, summed over the shards, in Prometheus' text format.
     pub(super) fn render(&self, out: &mut String) {
-        add_header(out, &STAGE_SECONDS.metric);
+        add_header(out, &STAGE_SECONDS);
         for api in TimedApi::ALL {
             for stage in api.stages() {
                 let sum = self.sum(api, Some(*stage));
                 let labels = labels(&STAGE_SECONDS, &[Some(api.name()), Some(stage.name())]);
-                add_histogram(out, STAGE_SECONDS.metric.name, &labels, &sum);
+                add_histogram(out, STAGE_SECONDS.name, &labels, &sum);
             }
         }
     }

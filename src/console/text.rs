@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use thalweg_base::reading::BUCKET_BOUNDS;
-use thalweg_base::{
-    LabelledMetric, Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram,
-};
+use thalweg_base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
 
 /// The label of the series that stand for all names without series of their own.
 const OVERFLOW: &str = "overflow=\"true\"";
@@ -33,7 +31,9 @@ pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
 
 /// Appends the HELP and TYPE lines of a metric.
 pub(super) fn add_header(out: &mut String, metric: &Metric) {
-    let Metric { name, help, kind } = metric;
+    let Metric {
+        name, help, kind, ..
+    } = metric;
     let kind = match kind {
         MetricKind::Counter => "counter",
         MetricKind::Gauge => "gauge",
@@ -47,22 +47,22 @@ pub(super) fn add_header(out: &mut String, metric: &Metric) {
 /// values of its labels, as `labels` takes them.
 pub(super) fn add_samples<const N: usize, T, V: Display>(
     out: &mut String,
-    labelled: &LabelledMetric,
+    labelled: &Metric,
     rows: &[([Option<&str>; N], T)],
     value: impl Fn(&T) -> Option<V>,
 ) {
-    add_header(out, &labelled.metric);
+    add_header(out, labelled);
     for (values, row) in rows {
         if let Some(value) = value(row) {
             let labels = labels(labelled, values);
-            let _ = writeln!(out, "{}{{{labels}}} {value}", labelled.metric.name);
+            let _ = writeln!(out, "{}{{{labels}}} {value}", labelled.name);
         }
     }
 }
 
 /// Formats a metric's labels with `values`. `None` stands for all names without series of their
 /// own; such labels are replaced by one `OVERFLOW`.
-pub(super) fn labels(labelled: &LabelledMetric, values: &[Option<&str>]) -> String {
+pub(super) fn labels(labelled: &Metric, values: &[Option<&str>]) -> String {
     assert_eq!(labelled.labels.len(), values.len(), "{labelled:?}");
     let overflow = values.contains(&None).then(|| OVERFLOW.to_owned());
     let pairs = labelled.labels.iter().zip(values);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use thalweg_base::activity::{RemoteSize, TopicActivity, TopicCounts};
 use thalweg_base::limits::TOPIC_SERIES_MAX;
-use thalweg_base::{LabelledMetric, Metric, ShardId, WallMs};
+use thalweg_base::{Metric, ShardId, WallMs};
 
 use super::labels::Labels;
 use super::text::add_samples;
 
-type Counter = (LabelledMetric, fn(&TopicCounts) -> u64);
+type Counter = (Metric, fn(&TopicCounts) -> u64);
 
 static COUNTERS: [Counter; 5] = [
     (
@@ -56,7 +56,7 @@ static COUNTERS: [Counter; 5] = [
         |it| it.errors,
     ),
 ];
-static STORED: LabelledMetric = Metric::gauge(
+static STORED: Metric = Metric::gauge(
     "thalweg_topic_stored_bytes",
     "Bytes of batches in the topic's replicas on this node, without padding and indexes. The value \
      is some seconds old.",

@@ -96,7 +96,6 @@ pub use extents::{Reach, RetainedExtent};
 pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts, incarnation_in, sorted_length_in};
 pub use journal::Journal;
-pub use read::stretches::ENTRIES_PER_SLICE;
 pub use requests::{
     DAMAGED_ROWS, Extent, FIRST_CATCH_UP, FIRST_COPY, FIRST_REPAIR, READ_BACK, ROWS_ONLY, ReadDone,
     ReadRequest, ReadToken, Reader, Replay, RewriteRequest, Rewriting, SET_ASIDE, ScrubSettings,

@@ -1,6 +1,6 @@
 //! Journal metrics.
 
-use thalweg_base::{LabelledMetric, Metric, Now, Reading};
+use thalweg_base::{Metric, Now, Reading};
 
 use super::entry::StreamId;
 use super::index::changes::{ChangedStreams, Generation, StreamChanges};
@@ -65,23 +65,23 @@ static ZEROED: Metric = Metric::counter(
     "thalweg_journal_zeroed_bytes_total",
     "Zeros written to new files ahead of small write groups. Recycled files need none.",
 );
-static READS: LabelledMetric = Metric::counter(
+static READS: Metric = Metric::counter(
     "thalweg_journal_reads_total",
     "Disk reads, by who caused them: fetch, catch_up, repair, move, set_aside, compaction, lag, \
      cleaner, sorter or scrub.",
 )
 .by(&["reader"]);
-static READ_BYTES: LabelledMetric = Metric::counter(
+static READ_BYTES: Metric = Metric::counter(
     "thalweg_journal_read_bytes_total",
     "Bytes of the disk reads, including indexes, read-ahead and the records of other partitions.",
 )
 .by(&["reader"]);
-static READ_QUEUED: LabelledMetric = Metric::counter(
+static READ_QUEUED: Metric = Metric::counter(
     "thalweg_journal_read_queue_seconds_total",
     "Time for which disk reads were held back, to keep the disk free for producers.",
 )
 .by(&["reader"]);
-static READ_ON_DEVICE: LabelledMetric = Metric::counter(
+static READ_ON_DEVICE: Metric = Metric::counter(
     "thalweg_journal_read_device_seconds_total",
     "Time from the submission of disk reads to their completion.",
 )

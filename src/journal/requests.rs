@@ -259,6 +259,19 @@ pub struct SearchRequest {
 pub struct ReadDone {
     pub token: ReadToken,
     pub result: Result<Vec<Slice>, JournalError>,
+    /// What the entries that are merged into stretches count against `ReadRequest::entries_max`.
+    pub stretch_weight: u32,
+}
+
+impl ReadDone {
+    /// Creates a result in which each slice is one entry.
+    pub fn new(token: ReadToken, result: Result<Vec<Slice>, JournalError>) -> Self {
+        Self {
+            token,
+            result,
+            stretch_weight: 0,
+        }
+    }
 }
 
 /// A request to rewrite `stream` starting at `from`. Covers only whole parts below `until` that the

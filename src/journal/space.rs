@@ -81,12 +81,6 @@ impl DiskUsage {
 }
 
 impl Journal {
-    /// Gives new sorted files packed rows. The first one raises the journal's format to version 4,
-    /// and from then on all are packed, also without this call.
-    pub fn pack_rows(&mut self) {
-        self.writer.packs_rows = true;
-    }
-
     /// Selects the sealed segments to sort by stream or to reclaim; call every few seconds.
     pub fn sort(&mut self, settings: SortSettings, now: Now) {
         self.writer.now = now.ticks;

@@ -180,8 +180,8 @@ impl Tracked {
             };
             // A slice without an offset would be counted, but could never be requested.
             let count = count.min(end.abs_diff(first)).max(1);
-            // A pause within the part makes every interpolated timestamp too new. So the first piece
-            // has that of its first record, which is looked up again after each deletion.
+            // A pause within the part makes every interpolated timestamp too new. So the first
+            // piece has that of its first record, which is looked up again after each deletion.
             let is_start = count > 1 && self.start.is_some_and(|it| it.0.0 == first);
             let passed = |number| if is_start && number == 1 { 0 } else { number };
             out.extend((1..=count).map(|number| Slice {

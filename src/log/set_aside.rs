@@ -227,10 +227,7 @@ impl Partitions {
             .is_empty()
             .then(|| self.gap_marker_to_copy(stream, unread.start));
         let done = match marker {
-            Some(marker) => Some(ReadDone {
-                token: SET_ASIDE_READ,
-                result: Ok(Vec::from_iter(marker)),
-            }),
+            Some(marker) => Some(ReadDone::new(SET_ASIDE_READ, Ok(Vec::from_iter(marker)))),
             None => journal.read(ReadRequest {
                 token: SET_ASIDE_READ,
                 stream: source,

@@ -7,9 +7,8 @@ use crate::routing::{Client, Topology};
 use crate::tasks::some_of;
 use crate::tiering::{STORE_ENABLED, Tiering};
 use thalweg_base::Quoted;
-use thalweg_base::failure::Failure;
+use thalweg_base::failure::{Cause, Failure};
 use thalweg_client::nonblocking::admin::Setting;
-use thalweg_client::{Cause, cause_of};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
@@ -272,7 +271,7 @@ pub async fn create_topics(
     let copies = Vec::from_iter(copies);
     let mut results = client.create_topics(&copies, validate_only).await?;
     for failure in results.iter_mut().filter_map(|it| it.as_mut().err()) {
-        let is_invalid = cause_of(failure) == Cause::Broker(ErrorCode::InvalidConfig);
+        let is_invalid = failure.cause == Cause::Broker(ErrorCode::InvalidConfig.code());
         if is_invalid && failure.message.contains(MIRROR_STATE) {
             failure.message +=
                 "; the target must be a Thalweg cluster whose nodes all have `thalweg mirror`";

@@ -6,7 +6,7 @@ use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::readiness::{Readiness, Severity};
 use crate::state::{self, Change, Key};
-use crate::tasks::{about, copy_of, some_of};
+use crate::tasks::{about, some_of};
 use crate::{RunOptions, Timing};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
@@ -123,9 +123,9 @@ async fn check_stopped(
             return Ok(diverged.unwrap_or(&failure.message).clone());
         }
         Some((_, Severity::Unknown | Severity::Uncopied, failure)) => {
-            return Err(about(AWAIT_STOP, copy_of(failure)));
+            return Err(about(AWAIT_STOP, failure.clone()));
         }
-        Some((_, Severity::Lasting | Severity::Outdated, failure)) => return Err(copy_of(failure)),
+        Some((_, Severity::Lasting | Severity::Outdated, failure)) => return Err(failure.clone()),
         Some((_, Severity::Traffic, _)) | None => {}
     }
     refuse("its copy is not stopped. To copy it again all the same, use `thalweg topic delete`")

@@ -127,7 +127,7 @@ impl View {
     pub fn configs_of(&self, name: &str) -> Result<&Described, Failure> {
         self.topology.topic(name)?;
         match self.configs.get(name) {
-            Some(described) => described.as_ref().map_err(crate::tasks::copy_of),
+            Some(described) => described.as_ref().map_err(Failure::clone),
             None => Err(Failure::try_again(JUST_CREATED)),
         }
     }

@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
-use thalweg_base::{LabelledMetric, Metric, NodeId, Reading, Span, Ticks};
+use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
 
 static LEADER_CHANGES: Metric = Metric::counter(
     "thalweg_leader_changes_total",
     "Times that this shard became the leader of a replica set.",
 );
-static UNACKED_BYTES: LabelledMetric = Metric::gauge(
+static UNACKED_BYTES: Metric = Metric::gauge(
     "thalweg_follower_owed_bytes",
     "Bytes sent to the follower that it has not yet acknowledged as flushed.",
 )
 .by(&["node"]);
-static UNACKED_SECONDS: LabelledMetric = Metric::gauge(
+static UNACKED_SECONDS: Metric = Metric::gauge(
     "thalweg_follower_owed_seconds",
     "Age of the oldest data that the follower has not acknowledged.",
 )
 .by(&["node"]);
-static BEHIND: LabelledMetric = Metric::gauge(
+static BEHIND: Metric = Metric::gauge(
     "thalweg_follower_behind_partitions",
     "Partitions on which the follower is catching up.",
 )

@@ -317,7 +317,7 @@ fn read_for_catch_up(
 ) -> Option<ReadDone> {
     if let Some(marker) = storage.partitions.gap_marker(stream, from) {
         let result = Ok(vec![marker]);
-        return Some(ReadDone { token, result });
+        return Some(ReadDone::new(token, result));
     }
     let range = storage.journal.range(stream);
     let end = range.map_or(from, |(_, end)| end.into());

@@ -277,14 +277,6 @@ impl Startup<'_> {
         let cache = ByteCount(memory.cache.0 / ids.len().max(1) as u64);
         let mut broker = self.settings.broker.clone();
         memory.lower_defaults(&mut broker);
-        for (key, is_default) in [
-            ("journal.sort.enable", manifest.sorts_segments),
-            ("journal.pack.enable", manifest.packs_rows()),
-        ] {
-            if is_default && broker.given(key).is_none() {
-                config_file::set(&mut broker, key, "true").expect("the key is a boolean");
-            }
-        }
         // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());
         node.expect("the manifest's node id is valid");

@@ -107,9 +107,6 @@ fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfi
         config.device_of(boot.shard),
         config.shards_beside(boot.shard),
     );
-    if config.broker.number("journal.pack.enable") == Some(1) {
-        journal.pack_rows();
-    }
     // Otherwise the cleaner would take the sorter's segments until the first tick.
     let sorting = crate::config::sort_settings(InForce::fixed(&config.broker));
     journal.sort(sorting, boot.now);

@@ -1,9 +1,9 @@
-"""Turns sorting on for stored data, and waits until every shard has a sorted segment.
+"""Starts stored data, and waits until every shard has a new sorted segment.
 
     kept_sorted.py THALWEG FOLDER
 
 FOLDER is a data directory, or has the data directories n1 to n3. The nodes are stopped afterwards,
-so that the next start reads from the sorted files. With PACKS_KEPT=1 their rows are packed.
+so that the next start reads from the sorted files.
 """
 
 import json
@@ -18,9 +18,7 @@ from harness import TIMEOUT_S, Cluster, SingleNode
 
 PARTITIONS = 12
 OPTIONS = ["--override", "offsets.retention.minutes=1000000000",
-           "--override", "journal.sort.delay.ms=0"]
-PACKS = bool(os.environ.get("PACKS_KEPT"))
-OPTIONS += ["--override", "journal.pack.enable=true"] if PACKS else []
+           "--override", "journal.sort.delay.ms=0", *os.environ.get("BROKER_OPTIONS", "").split()]
 
 
 class KeptNode(SingleNode):
@@ -37,15 +35,14 @@ def fill(nodes, count):
     assert producer.flush(TIMEOUT_S) == 0
 
 
-def has_sorted_file(shard):
+def sorted_files(shard):
     def front(path):
         try:
             with open(path, "rb") as file:
                 return file.read(4)
         except FileNotFoundError:
             return None
-    magic = b"TWO2" if PACKS else b"TWO1"
-    return any(front(path) == magic for path in shard.glob("*.journal"))
+    return {path for path in shard.glob("*.journal") if front(path) == b"TWO2"}
 
 
 def report(thalweg, *words):
@@ -60,7 +57,7 @@ def main(thalweg, folder):
     manifest = json.loads((first / "manifest.toml").read_text())
     shards = len(manifest["shards"])
     options = [*OPTIONS, "--shards", str(shards)]
-    assert "journal.sort.enable=true" in report(thalweg, "doctor", "--data-dir", first)
+    before = {it: sorted_files(it) for it in Path(folder).rglob("shard-*")}
     if is_cluster:
         nodes = Cluster(thalweg, folder, 3, options)
     else:
@@ -71,10 +68,7 @@ def main(thalweg, folder):
         else:
             nodes.await_ready()
         fill(nodes, shards * manifest.get("segment_bytes", 128 << 20) // 10_000)
-        folders = list(Path(folder).rglob("shard-*"))
-        assert not any(map(has_sorted_file, folders)), "sorting is off by default"
-        nodes.run("config", "set", "--all-brokers", "journal.sort.enable=true")
-        nodes.until("every shard sorts", lambda: all(map(has_sorted_file, folders)))
+        nodes.until("every shard sorts", lambda: all(sorted_files(it) - old for it, old in before.items()))
         nodes.end(nodes.nodes, signal.SIGTERM)
     for node in nodes.nodes:
         found = json.loads(report(thalweg, "inspect", nodes.data(node), "--verify"))

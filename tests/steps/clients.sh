@@ -6,7 +6,7 @@ step weekend      rotating  60 shared faketime,kcat 'retention resumes after two
 step kcat         default   60 shared kcat,python 'kcat produces and consumes 100,000 records'
 step confluent    ci        60 shared python 'confluent-kafka: headers, timestamps, idempotence'
 step kept_data    ci       120 shared python,zstd 'data directories of earlier versions are read whole'
-step kept_sorted  rotating 280 shared python,zstd 'those directories are read whole after sorting is turned on'
+step kept_sorted  rotating 280 shared python,zstd 'those directories are read whole after their segments are sorted'
 step groups       ci        90 shared python,java,go 'members of both group protocols join, leave and die'
 step java         ci        90 shared java 'the Java client: topics, produce, consume, groups'
 step apache       rotating 180 shared java "Apache Kafka's tools, on one node and on three"
@@ -43,26 +43,23 @@ on_both_cores() {
 step_confluent() { with_broker "$CACHE/venv/bin/python" tests/clients/confluent.py {}; }
 
 step_kept_data() {
-    kept_unsorted &&
-        kept_single tests/fixtures/{format-3/single.tar.zst,release-dc72041/killed.json} &&
-        kept_single tests/fixtures/{format-4/single.tar.zst,release-dc72041/killed.json} &&
-        kept_release tests/fixtures/release-0edef7c &&
-        kept_single tests/fixtures/release-0edef7c/sorted.{tar.zst,json}
+    local kept=tests/fixtures
+    kept_single $kept/format-1/{data.tar.zst,expected.json} &&
+        kept_single $kept/format-2/single.{tar.zst,json} &&
+        kept_three $kept/format-2/three.{tar.zst,json} &&
+        kept_single $kept/{format-3/single.tar.zst,release-dc72041/killed.json} &&
+        kept_single $kept/{format-4/single.tar.zst,release-dc72041/killed.json} &&
+        kept_release $kept/release-32f8b9c &&
+        kept_release $kept/release-dc72041 &&
+        kept_release $kept/release-0edef7c &&
+        kept_single $kept/release-0edef7c/sorted.{tar.zst,json} &&
+        kept_release $kept/release-c433d6c &&
+        kept_single $kept/release-c433d6c/sorted.{tar.zst,json} &&
+        BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \
+            kept_single $kept/release-c433d6c/tiered.{tar.zst,json}
 }
 
-step_kept_sorted() {
-    SORTS_KEPT=1 PACKS_KEPT=1 kept_unsorted &&
-        SORTS_KEPT=1 kept_single tests/fixtures/release-dc72041/killed.{tar.zst,json}
-}
-
-# The directories of the releases that had no sorting.
-kept_unsorted() {
-    kept_single tests/fixtures/format-1/{data.tar.zst,expected.json} &&
-        kept_single tests/fixtures/format-2/single.{tar.zst,json} &&
-        kept_three tests/fixtures/format-2/three.{tar.zst,json} &&
-        kept_release tests/fixtures/release-32f8b9c &&
-        kept_release tests/fixtures/release-dc72041
-}
+step_kept_sorted() { SORTS_KEPT=1 step_kept_data; }
 
 kept_release() { # its folder
     local secured='--override super.users=User:ANONYMOUS --override authorizer.class.name='
@@ -80,7 +77,7 @@ kept_three() { # the archive, and what a client must find in it
 }
 
 unpack_kept() {
-    rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH" || return
+    rm -rf "$SCRATCH"/{data,bucket} && tar --zstd -xf "$1" -C "$SCRATCH" || return
     [ -z "${SORTS_KEPT:-}" ] ||
         "$CACHE/venv/bin/python" -B tests/nodes/kept_sorted.py "$TARGET/tests/thalweg" "$SCRATCH/data"
 }

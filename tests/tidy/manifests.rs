@@ -33,7 +33,7 @@ fn the_broker_the_load_generator_and_the_benchmarks_share_their_dependencies() {
 
 #[test]
 fn the_simulator_and_the_integration_tests_share_the_build_of_all_tests() {
-    let all_tests = "--workspace --features thalweg/faults";
+    let all_tests = "--workspace --exclude protobuf-build --features thalweg/faults";
 
     check_shared("-p simulator", all_tests);
     check_shared("-p thalweg --features faults", all_tests);

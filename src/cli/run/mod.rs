@@ -112,12 +112,12 @@ fn start(options: &Run, session: &mut Session, nodes: &mut Nodes) -> Result<(), 
 /// The main function of the supervisor.
 fn supervise(words: &[OsString]) -> Result<u8, Failure> {
     let (program, arguments) = words.split_first().expect("clap requires a command");
-    process::supervise(Command::new(program).args(arguments)).map_err(|error| Failure {
-        message: format!("cannot run {}: {error}", program.display()),
-        code: match error.kind() {
+    process::supervise(Command::new(program).args(arguments)).map_err(|error| {
+        let code = match error.kind() {
             ErrorKind::NotFound => NOT_FOUND,
             _ => NOT_EXECUTABLE,
-        },
+        };
+        Failure::new(code, format!("cannot run {}: {error}", program.display()))
     })
 }
 

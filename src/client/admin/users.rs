@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::Admin;
-use crate::cause::not_found;
 use crate::{Client, Failure, requests, shown, text};
 use thalweg_access::Secret;
 use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, Mechanism, ScramMechanism};
@@ -56,7 +55,7 @@ impl Admin {
         }
         let user = shown(name);
         if !has_existed {
-            return Err(not_found(format!(
+            return Err(Failure::not_found(format!(
                 "user {user}; `thalweg user list` shows the existing users"
             )));
         }

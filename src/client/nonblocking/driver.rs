@@ -16,6 +16,7 @@ use crate::connector::split_servers;
 use crate::failures::connection_failure;
 use crate::{Client, ClientError, Connector, Failure, lock};
 use thalweg_base::Ticks;
+use thalweg_base::failure::Cause;
 use thalweg_wire::mirror::MIRROR_SOFTWARE;
 
 /// How long a broker gets for each step of a handshake.
@@ -318,6 +319,7 @@ fn call_error(failure: Failure) -> CallError {
     let message = message.replace("--command-config", "--from-config or --to-config");
     match failure.is_retriable() {
         true => CallError::Connection(message),
+        false if failure.cause == Cause::LoginFailed => CallError::LoginFailed(message),
         false => CallError::Security(message),
     }
 }

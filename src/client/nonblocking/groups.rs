@@ -6,7 +6,7 @@ use super::admin::{Configs, describe_keys};
 use super::network::{Channel, Peer};
 use super::partitions::{Results, for_each};
 use super::routing::{Client, Topology};
-use super::tasks::{Context, check_all, check_code, copy_of, is_unsupported, join_all, rejection};
+use super::tasks::{Context, check_all, check_code, is_unsupported, join_all, rejection};
 use crate::coordinator::{FIND_VERSION_MAX, KeyType, Lookup};
 use crate::responses::{self, FetchedOffsets, first_error, rows};
 use crate::{requests, text};
@@ -76,7 +76,7 @@ impl Listing {
     /// Returns a group, or `None` if it is known not to exist.
     pub fn find(&self, name: &str) -> Result<Option<&Group>, Failure> {
         match (self.groups.get(name), &self.failure) {
-            (None, Some(failure)) => Err(copy_of(failure)),
+            (None, Some(failure)) => Err(failure.clone()),
             (group, _) => Ok(group),
         }
     }

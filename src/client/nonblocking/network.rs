@@ -75,6 +75,8 @@ pub enum CallError {
     Connection(String),
     /// TLS or the login failed, and would fail again.
     Security(String),
+    /// The broker has rejected the credentials.
+    LoginFailed(String),
     /// The broker supports no version in the range.
     Unsupported,
 }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::network::{Channel, Peer};
 use super::routing::Route;
-use super::tasks::{Context, check_code, copy_of, join_all, millis};
+use super::tasks::{Context, check_code, join_all, millis};
 use crate::admin::partition_stats::log_dirs_request;
 use crate::producer::ACKS_ALL;
 use crate::requests::{self, by_topic, topic_name};
@@ -115,7 +115,7 @@ async fn to_leaders<P: Clone, T>(
 
 /// Repeats the failure of a whole request for each of its partitions.
 pub fn for_each<T>(count: usize, results: Result<Results<T>, Failure>) -> Results<T> {
-    results.unwrap_or_else(|failure| (0..count).map(|_| Err(copy_of(&failure))).collect())
+    results.unwrap_or_else(|failure| (0..count).map(|_| Err(failure.clone())).collect())
 }
 
 /// The error code and the value of each partition in a response.

@@ -7,9 +7,8 @@ use uuid::Uuid;
 
 use super::network::{Channel, Peer, Side};
 use super::tasks::{Context, check_code};
-use crate::cause::hidden_by_acl;
 use crate::{RoutingTable, metadata_request, requests};
-use thalweg_base::failure::Failure;
+use thalweg_base::failure::{Cause, Failure};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message;
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
@@ -177,19 +176,21 @@ impl Topology {
                  of {side}; allow Describe on the cluster, or give --topics a list of names"
             )));
         }
+        let denial = ErrorCode::TopicAuthorizationFailed;
+        let hidden = |what: String, remedy: &str| {
+            let message = format!(
+                "{what} ({}); allow Read and DescribeConfigs {remedy}",
+                denial.name()
+            );
+            Err(Failure::failed(message).caused_by(Cause::Broker(denial.code())))
+        };
         if topic.is_hidden() && name.ends_with('*') {
-            let hidden = hidden_by_acl(format!("the ACLs of {side} may hide topics among {name}"));
-            return Err(Failure::failed(format!(
-                "{hidden}; allow Read and DescribeConfigs on all of them, or select fewer with \
-                 --topics"
-            )));
+            let what = format!("the ACLs of {side} may hide topics among {name}");
+            return hidden(what, "on all of them, or select fewer with --topics");
         }
         if topic.is_hidden() {
-            let hidden = hidden_by_acl(format!("an ACL of {side} hides {name}"));
-            return Err(Failure::failed(format!(
-                "{hidden}; allow Read and DescribeConfigs on it, or leave it out with --topics or \
-                 --exclude"
-            )));
+            let what = format!("an ACL of {side} hides {name}");
+            return hidden(what, "on it, or leave it out with --topics or --exclude");
         }
         check_code(
             topic.error_code,

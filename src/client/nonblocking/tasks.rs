@@ -10,9 +10,8 @@ use std::time::Duration;
 use super::Timing;
 use super::network::{Call, CallError, CallId, Network, Notice, Peer, Reply, time_left};
 use crate::Retry;
-use crate::cause::failed_with;
 use crate::responses::Entries;
-use thalweg_base::failure::{Failure, UNAVAILABLE};
+use thalweg_base::failure::{Cause, Failure, UNAVAILABLE};
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::client::{self, Message};
 use thalweg_wire::{ApiKey, ErrorCode};
@@ -137,6 +136,9 @@ impl Context<'_> {
         result.await.map_err(|error| match error {
             CallError::Connection(why) => Failure::try_again(format!("{side}: {why}")),
             CallError::Security(why) => Failure::config(format!("{side}: {why}")),
+            CallError::LoginFailed(why) => {
+                Failure::config(format!("{side}: {why}")).caused_by(Cause::LoginFailed)
+            }
             CallError::Unsupported => {
                 let api = ApiKey::try_from(key).map_or(key.to_string(), |it| format!("{it:?}"));
                 Failure::unavailable(format!(
@@ -250,19 +252,11 @@ pub fn millis(span: Span) -> u64 {
     span.0 / 1_000_000
 }
 
-/// Returns a copy of a failure, which is needed for each partition of a failed request.
-pub fn copy_of(failure: &Failure) -> Failure {
-    Failure {
-        message: failure.message.clone(),
-        code: failure.code,
-    }
-}
-
 /// Returns a failure of the same kind whose message begins with `subject`.
 pub fn about(subject: impl std::fmt::Display, failure: Failure) -> Failure {
     Failure {
         message: format!("{subject}: {}", failure.message),
-        code: failure.code,
+        ..failure
     }
 }
 
@@ -275,6 +269,7 @@ pub fn fail_with_all<'a>(failures: impl IntoIterator<Item = &'a Failure>) -> Res
     Err(Failure {
         message: Vec::from_iter(failures.iter().map(|it| it.message.as_str())).join("\n"),
         code: worst.code,
+        cause: worst.cause,
     })
 }
 
@@ -301,13 +296,17 @@ pub(super) fn rejection(code: i16, message: Option<&str>, what: impl std::fmt::D
     let detail = detail.map(|it| format!(" ({it})")).unwrap_or_default();
     let needs = known.and_then(needed_permissions);
     let needs = needs.map(|it| format!("; the mirror's user needs {it}"));
-    let message = failed_with(what, code) + &detail + &needs.unwrap_or_default();
+    let name = known.map_or_else(|| format!("error {code}"), |it| it.name().to_owned());
+    let message = format!(
+        "{what} failed with {name}{detail}{}",
+        needs.unwrap_or_default()
+    );
     let is_transient = |it: ErrorCode| it.is_retriable() || it == ErrorCode::BrokerNotAvailable;
-    if known.is_some_and(is_transient) {
-        Failure::try_again(message)
-    } else {
-        Failure::failed(message)
-    }
+    let failure = match known.is_some_and(is_transient) {
+        true => Failure::try_again(message),
+        false => Failure::failed(message),
+    };
+    failure.caused_by(Cause::Broker(code))
 }
 
 /// Like `check_code`, for each entry of a response.

@@ -133,8 +133,8 @@ impl Model {
             let deletable = sizes.deletable_bytes.get(&node).filter(|_| !is_voluntary);
             let with_deletion = free.zip(deletable).map(|it| it.0.saturating_add(*it.1));
             // A size has only payloads. Small batches take twice as much, and more until they are
-            // sorted. So a plan may use half of the space, and a quarter where an error would delete
-            // records. The next plan measures again.
+            // sorted. So a plan may use half of the space, and a quarter where an error would
+            // delete records. The next plan measures again.
             host.free_bytes = match to_mark(node).map(|it| it / 2).or(with_deletion) {
                 Some(space) => Some(space / 2),
                 // The metadata has the free space only when it is low.

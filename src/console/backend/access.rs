@@ -6,13 +6,14 @@ use crate::api::ApiError;
 use thalweg_access::Secret;
 use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_access::sasl::ITERATIONS;
+use thalweg_base::failure::Cause;
 use thalweg_client::admin::acls::filter_of;
 use thalweg_wire::ErrorCode;
 
 use super::api_error;
 use super::body::{Body, invalid};
+use thalweg_client::Admin;
 use thalweg_client::admin::users::{PASSWORD_BYTES_MAX, check_name, mechanism_name};
-use thalweg_client::{Admin, Cause, cause_of};
 
 const ACL_FIELDS: [&str; 7] = [
     "principal",
@@ -58,7 +59,7 @@ pub(super) fn remove_user(body: &Body, admin: &Admin) -> Result<Value, ApiError>
 
 pub(super) fn acls(admin: &Admin) -> Result<Value, ApiError> {
     let acls = match admin.describe_acls(&[]) {
-        Err(failure) if cause_of(&failure) == Cause::Broker(ErrorCode::SecurityDisabled) => None,
+        Err(failure) if failure.cause == Cause::Broker(ErrorCode::SecurityDisabled.code()) => None,
         other => Some(other.map_err(api_error)?),
     };
     let rows: Value = acls.iter().flatten().map(row).collect();

@@ -1,8 +1,7 @@
 //! Turns the failures of the Kafka client into the errors of the API.
 
 use crate::api::ApiError;
-use thalweg_base::failure::{CONFIG, Failure, TRY_AGAIN};
-use thalweg_client::{Cause, cause_of};
+use thalweg_base::failure::{CONFIG, Cause, Failure, TRY_AGAIN};
 use thalweg_wire::ErrorCode;
 
 /// The errors of the broker that are no plain 400.
@@ -20,15 +19,21 @@ const STATUSES: [(ErrorCode, u16, &str); 9] = [
 
 /// Chooses the status for a failure.
 pub(crate) fn api_error(failure: Failure) -> ApiError {
-    let cause = cause_of(&failure);
-    let Failure { message, code } = failure;
+    let Failure {
+        message,
+        code,
+        cause,
+    } = failure;
     if cause == Cause::LoginFailed {
         return crate::login_required();
     }
     if matches!(code, CONFIG | TRY_AGAIN) {
         return ApiError::unavailable(message);
     }
-    match STATUSES.iter().find(|it| cause == Cause::Broker(it.0)) {
+    match STATUSES
+        .iter()
+        .find(|it| cause == Cause::Broker(it.0.code()))
+    {
         Some((_, status, code)) => ApiError::new(*status, code, message),
         None if cause == Cause::NotFound => ApiError::not_found(message),
         None => ApiError::bad_request(message),

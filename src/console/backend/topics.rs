@@ -5,6 +5,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::api::ApiError;
+use thalweg_base::failure::Cause;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -18,14 +19,14 @@ use thalweg_client::admin::TopicCounts;
 use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::admin::durability::Durability;
 use thalweg_client::admin::partition_stats::Logs;
-use thalweg_client::{Admin, Cause, cause_of, not_found, shown};
+use thalweg_client::{Admin, shown};
 
 /// Returns the topic's partitions and configs, and the number of its partitions.
 pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Failure> {
     let started = Instant::now();
     let mut client = admin.connect()?;
     let reply = client.describe_topics(Some(name))?;
-    let absent = || not_found(format!("topic {}", shown(name)));
+    let absent = || Failure::not_found(format!("topic {}", shown(name)));
     let topic = reply.topics.first().ok_or_else(absent)?;
     let numbers = client.node_numbers();
     let nodes = |ids: &[BrokerId]| Vec::from_iter(ids.iter().map(|id| numbers.of(id.0)));
@@ -103,7 +104,7 @@ pub(super) fn empty(name: &str, body: &Body, admin: &Admin) -> Result<Value, Api
     body.check_confirmed(name, "this deletes all records of the topic")?;
     check_not_mirrored(name, "emptying it", admin)?;
     let starts = admin.empty_topic(name).map_err(|mut failure| {
-        if cause_of(&failure) == Cause::Broker(ErrorCode::PolicyViolation) {
+        if failure.cause == Cause::Broker(ErrorCode::PolicyViolation.code()) {
             failure.message += ": a topic can be emptied only if its cleanup.policy has delete";
         }
         api_error(failure)

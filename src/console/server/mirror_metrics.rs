@@ -14,25 +14,25 @@ use super::response::{self, Response, TEXT};
 use super::{Endpoint, guards};
 use crate::lock;
 use crate::text::{add_header, add_samples};
-use thalweg_base::{LabelledMetric, Metric};
+use thalweg_base::Metric;
 use thalweg_mirror::{Snapshot, TopicProgress, TopicState};
 
-static LAG: LabelledMetric = Metric::gauge(
+static LAG: Metric = Metric::gauge(
     "thalweg_mirror_lag_offsets",
     "The offsets of a topic that are not copied yet. Absent while that is not known.",
 )
 .by(&["topic"]);
-static LAG_KNOWN: LabelledMetric = Metric::gauge(
+static LAG_KNOWN: Metric = Metric::gauge(
     "thalweg_mirror_lag_known",
     "1 if the lag of all partitions of a topic is known.",
 )
 .by(&["topic"]);
-static STOPPED: LabelledMetric = Metric::gauge(
+static STOPPED: Metric = Metric::gauge(
     "thalweg_mirror_stopped",
     "1 if the copy of a topic cannot continue.",
 )
 .by(&["topic"]);
-static UNVERIFIED: LabelledMetric = Metric::gauge(
+static UNVERIFIED: Metric = Metric::gauge(
     "thalweg_mirror_unverified_partitions",
     "The partitions of a topic that may have missed a tombstone, and are not verified yet.",
 )

@@ -27,7 +27,7 @@ pub const SUPERBLOCK_BYTES: ByteCount = ByteCount(2 * UNIT as u64);
 /// The format version once there may be sorted files, which older binaries would overwrite.
 const VERSION_WITH_SORTING: u16 = 3;
 /// The format version once sorted files may have packed rows.
-pub const VERSION_WITH_PACKING: u16 = 4;
+const VERSION_WITH_PACKING: u16 = 4;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TWS1");
 
@@ -59,7 +59,7 @@ impl Superblock {
         }
     }
 
-    /// Raises the version to that of a sorted file.
+    /// Raises the version to that of a sorted file. Only 0.4.0 and 0.5.0 wrote rows unpacked.
     pub fn allow_sorted_file(&mut self, is_packed: bool) {
         let needed = if is_packed {
             VERSION_WITH_PACKING

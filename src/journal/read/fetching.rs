@@ -35,8 +35,12 @@ impl Reads {
         stretches: Stretches,
     ) -> Option<ReadDone> {
         if let Some(slices) = all_cached(view, rows) {
-            let result = Ok(slices);
-            return Some(ReadDone { token, result });
+            let (result, stretch_weight) = (Ok(slices), stretches.weight() as u32);
+            return Some(ReadDone {
+                token,
+                result,
+                stretch_weight,
+            });
         }
         let mut ranges: Vec<Range> = Vec::new();
         let mut entries = Vec::with_capacity(rows.len());
@@ -320,8 +324,12 @@ impl Reads {
         for segment in pending.pinned {
             unpin(catalog, segment);
         }
-        let token = pending.token;
-        Some(ReadDone { token, result })
+        let (token, stretch_weight) = (pending.token, pending.stretches.weight() as u32);
+        Some(ReadDone {
+            token,
+            result,
+            stretch_weight,
+        })
     }
 
     /// Reduces a read to one range for its failed payload. Returns false if no attempt is left.

@@ -234,7 +234,7 @@ impl Reads {
                 Err(PlanError::Folded(id)) if self.unfold_for(view, id, query) => continue,
                 Err(PlanError::Folded(_)) => return None,
             };
-            return Some(ReadDone { token, result });
+            return Some(ReadDone::new(token, result));
         }
     }
 
@@ -501,7 +501,7 @@ impl Reads {
         }
         let token = query.token();
         let result = Err(JournalError::Device(error));
-        self.finish(ReadDone { token, result });
+        self.finish(ReadDone::new(token, result));
     }
 
     pub(super) fn finish(&mut self, done: ReadDone) {

@@ -103,12 +103,7 @@ pub struct Job {
 impl Job {
     pub fn new(segment: &Segment, reason: Reason, rules: Rules, writer: &Writer) -> Option<Self> {
         let footer = segment.good_footer().filter(|footer| footer.runs > 0)?;
-        let census = Census::new(
-            segment.used,
-            footer.runs,
-            writer.packs_rows,
-            &writer.settings,
-        );
+        let census = Census::new(segment.used, footer.runs, &writer.settings);
         Some(Self {
             segment: segment.number,
             reason,
@@ -149,8 +144,7 @@ impl Job {
         // The cache has shrunk, and consumers at the tail need what is left of it.
         self.output.take_if(|_| writer.pool.is_short());
         if let Some(Operation::Create(file, length)) = self.queued.front() {
-            let is_packed = matches!(self.phase, Phase::Placing(_, it) if it.footer.is_packed());
-            if !writer.allow_sorted_file(is_packed) {
+            if !writer.allow_sorted_file() {
                 return Next::Wait;
             }
             self.target = Some((*file, *length));

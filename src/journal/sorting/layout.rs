@@ -56,8 +56,8 @@ pub struct Census {
     steps: Vec<Step>,
     /// A section starts at a multiple of this many steps.
     section_unit: usize,
-    /// The pages of the rows, if they are packed.
-    breaks: Option<PageBreaks>,
+    /// The pages of the rows.
+    breaks: PageBreaks,
     /// The unit of steps in which the last kept payload starts, unless that is large.
     last_unit: Option<usize>,
     /// The numbers of the rows of live runs, ascending.
@@ -91,21 +91,21 @@ pub struct Layout {
     /// The encoded footer from `first_page` on. Its last page may be incomplete.
     pages: Vec<u8>,
     first_page: u32,
-    /// The rows of the incomplete page, and the number of complete pages, if rows are packed.
+    /// The rows of the incomplete page, and the number of complete pages.
     packer: Packer,
     packed_pages: u32,
 }
 
 impl Census {
     /// Starts the census of a source that has `used` bytes and `runs` runs.
-    pub fn new(used: u32, runs: u32, packs_rows: bool, settings: &Settings) -> Self {
+    pub fn new(used: u32, runs: u32, settings: &Settings) -> Self {
         let step_bytes = (settings.chunk_bytes.0 / STEPS_PER_CHUNK_MIN).min(BACKGROUND_BYTES_MAX.0);
         let step_bytes = step_bytes.next_multiple_of(UNIT as u64) as u32;
         let unit_bytes = settings.cache_bytes.0 / BUFFER_SHARE / SECTION_ENDS_PER_BUFFER;
         Self {
             step_bytes,
             section_unit: (unit_bytes / u64::from(step_bytes)).max(1) as usize,
-            breaks: packs_rows.then(PageBreaks::default),
+            breaks: PageBreaks::default(),
             last_unit: None,
             steps: vec![Step::default(); (used / step_bytes + 1) as usize],
             live: Vec::new(),
@@ -152,12 +152,10 @@ impl Census {
         }
         let length = record.row.length;
         let step = (record.at / self.step_bytes) as usize;
-        if let Some(breaks) = &mut self.breaks {
-            let unit = (length <= self.step_bytes).then_some(step / self.section_unit);
-            breaks.add(record, unit.is_some() && unit == self.last_unit);
-            self.last_unit = unit;
-            self.footer.packed_pages = breaks.first_rows.len() as u32;
-        }
+        let unit = (length <= self.step_bytes).then_some(step / self.section_unit);
+        (self.breaks).add(record, unit.is_some() && unit == self.last_unit);
+        self.last_unit = unit;
+        self.footer.packed_pages = self.breaks.first_rows.len() as u32;
         let step = &mut self.steps[step];
         step.rows += 1;
         if length > self.step_bytes {
@@ -246,11 +244,9 @@ impl Layout {
         }
         run.row_start = self.row_start;
         self.row_start += run.rows;
-        run.packed_pages = self.census.breaks.as_ref().map_or([0; 2], |breaks| {
-            let last = self.row_start.saturating_sub(1);
-            let page_of = |row| self.census.footer.run_pages() + breaks.page_of(row);
-            [run.row_start.min(last), last].map(page_of)
-        });
+        let last = self.row_start.saturating_sub(1);
+        let page_of = |row| self.census.footer.run_pages() + self.census.breaks.page_of(row);
+        run.packed_pages = [run.row_start.min(last), last].map(page_of);
         run.write(self.slot(self.census.footer.run(self.runs_done)));
         self.runs_done += 1;
     }
@@ -277,12 +273,12 @@ impl Layout {
     }
 
     fn encode_row(&mut self, record: &RowRecord) {
-        let footer = self.census.footer;
-        let Some(breaks) = &self.census.breaks else {
-            return record.write(self.slot(footer.row(self.rows_done)));
-        };
         self.packer.add(record);
-        if breaks.ends_page(self.packed_pages, self.rows_done) {
+        if self
+            .census
+            .breaks
+            .ends_page(self.packed_pages, self.rows_done)
+        {
             let start = self.pages.len();
             self.pages.resize(start + UNIT, 0);
             (self.packer).finish_page(&mut self.pages[start..], self.rows_done + 1);

@@ -118,7 +118,7 @@ impl Rules {
 /// Estimates the bytes of index that packing will save in the segments that are due for sorting.
 /// With small entries, that is a third of their space.
 pub fn packed_savings(writer: &Writer) -> u64 {
-    if !writer.packs_rows || !writer.may_sort {
+    if !writer.may_sort {
         return 0;
     }
     let rules = Rules::of(writer);

@@ -1,7 +1,6 @@
 //! Tests of packed rows: their encoding, their size, and the change to format 4.
 
-use super::sorting::{full_size, scattered};
-use super::world::World;
+use super::sorting::full_size;
 use crate::format::group::{Kind, Row, UNIT};
 use crate::format::packed::{Packer, PageBreaks, RowRecord, Unpacker};
 use crate::{Index, StreamId, Term};
@@ -73,33 +72,6 @@ fn any_rows_fit_the_pages_that_were_planned_for_them_and_are_read_back() {
     }
 
     assert!(read == records);
-}
-
-fn kinds(world: &World) -> (Vec<bool>, u16) {
-    let files = world.sorted().into_iter().map(|it| it.footer.is_packed());
-    (files.collect(), world.journal.writer.superblock.version)
-}
-
-#[test]
-fn the_format_is_raised_only_on_request_and_then_stays_while_old_files_are_kept() {
-    let mut world = scattered();
-    world.packs_rows = false;
-    world.sort_all();
-    let (old, version) = kinds(&world);
-    assert_eq!((old.contains(&true), version), (false, 3));
-
-    for packs_rows in [true, false] {
-        world.crash_and_reopen();
-        world.packs_rows = packs_rows;
-        let before = world.sorted().len();
-        world.interleave(12, 150, 260);
-        world.sort_all();
-
-        let (files, version) = kinds(&world);
-        assert_eq!((&files[..old.len()], version), (&old[..], 4));
-        assert!(files.len() > before && !files[old.len()..].contains(&false));
-    }
-    world.crash_and_reopen();
 }
 
 #[test]

@@ -14,9 +14,6 @@ impl World {
             is_enabled: true,
             delay: Span::seconds(10),
         };
-        if self.packs_rows {
-            self.journal.pack_rows();
-        }
         self.journal.sort(settings, self.now);
         self.journal.survey();
     }
@@ -113,12 +110,7 @@ pub fn scattered() -> World {
 }
 
 fn sorted() -> World {
-    sorted_with(true)
-}
-
-fn sorted_with(packs_rows: bool) -> World {
     let mut world = scattered();
-    world.packs_rows = packs_rows;
     world.sort_all();
     assert!(world.sorted().len() >= 4, "{:?}", world.journal.segments());
     world
@@ -354,9 +346,10 @@ fn continuous_readers_do_not_hold_back_the_sorter() {
 #[test]
 fn low_space_or_a_write_error_pauses_only_the_sorter_and_removes_its_file() {
     for is_full in [true, false] {
-        let mut world = scattered();
-        // A packed file would free space, for which the sorter does not pause.
-        world.packs_rows = false;
+        // The packed rows of smaller entries would free space, for which the sorter does not pause.
+        let mut world = World::new(2);
+        world.interleave(12, 60, 1_500);
+        world.restart_cold();
         (0..3).for_each(|_| world.tick());
         while world.journal.sorter.counts.written_bytes == 0 {
             world.step();
@@ -445,19 +438,14 @@ fn each_repair_in_a_sorted_file_reports_the_next_damaged_entry_without_a_reader(
 
 #[test]
 fn no_single_header_footer_page_or_table_is_needed() {
-    check_single_damage(false, 3);
-    check_single_damage(true, 4);
-}
-
-fn check_single_damage(packs_rows: bool, version: u16) {
-    let header = sorted_with(packs_rows).sorted()[1];
+    let header = sorted().sorted()[1];
     let pages = header.footers().into_iter();
     let pages = pages.flat_map(|it| (0..it.pages()).map(move |page| it.page_at(page).into()));
     for (at, has_table) in pages
         .chain(header.positions().map(|it| it.0))
         .flat_map(|at| [(at, true), (at, false)])
     {
-        let mut world = sorted_with(packs_rows);
+        let mut world = sorted();
         world.disk.corrupt(header.file, at + 20);
         if !has_table {
             world.disk.remove(FileId(0)).expect("it exists");
@@ -468,17 +456,13 @@ fn check_single_damage(packs_rows: bool, version: u16) {
         let segment = world.journal.segments()[1];
         let check = world.journal.check_segment(&mut world.disk, &segment);
         assert_eq!(check.expect("it reads").bad, [thalweg_base::Position(at)]);
-        assert_eq!(world.journal.writer.superblock.version, version);
+        assert_eq!(world.journal.writer.superblock.version, 4);
     }
 }
 
 #[test]
 fn a_page_that_is_damaged_in_both_footers_costs_only_its_rows() {
-    check_lost_page(sorted_with(false));
-    check_lost_page(sorted_with(true));
-}
-
-fn check_lost_page(mut world: World) {
+    let mut world = sorted();
     let header = world.sorted()[1];
     let at = thalweg_base::Position(header.footer.page_at(3).into());
     let page = world.disk.read(header.file, at, ByteCount::kib(4));

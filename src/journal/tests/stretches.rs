@@ -18,7 +18,6 @@ fn cached_world(seed: u64) -> World {
         ..settings()
     };
     let mut world = World::with(seed, settings);
-    world.packs_rows = seed % 4 != 2;
     // A rewrite shortens the entries that it keeps to 700 bytes.
     let rewrites = seed.is_multiple_of(3);
     let (length_min, rounds) = if rewrites { (700, 1_200) } else { (20, 3_000) };

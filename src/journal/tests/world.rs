@@ -135,7 +135,6 @@ pub struct World {
     pub finished: Vec<ReadDone>,
     /// Whether new entries are relaxed, with a flush deadline of 5 ms.
     pub relaxed: bool,
-    pub packs_rows: bool,
 }
 
 pub fn settings() -> Settings {
@@ -178,7 +177,6 @@ impl World {
             removals: Vec::new(),
             finished: Vec::new(),
             relaxed: false,
-            packs_rows: true,
         }
     }
 

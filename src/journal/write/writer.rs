@@ -5,7 +5,7 @@ use crate::entry::{Index, Placed, Sequence, StreamId};
 use crate::error::JournalError;
 use crate::files::next::{Files, FilesFound, Need};
 use crate::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
-use crate::format::superblock::{Superblock, VERSION_WITH_PACKING};
+use crate::format::superblock::Superblock;
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::requests::Settings;
@@ -108,8 +108,6 @@ pub struct Writer {
     pub may_sort: bool,
     /// The use of the disk, in percent, from which its space counts as low for dead bytes.
     pub mark_percent: Option<u64>,
-    /// Whether new sorted files get packed rows.
-    pub packs_rows: bool,
     /// Whether the disk lacks the space for a sorted file, so that the cleaner must free some.
     pub sorter_lacks_space: bool,
     pub activity: Activity,
@@ -175,7 +173,6 @@ impl Writer {
             version: start.superblock.version,
             may_sort: false,
             mark_percent: None,
-            packs_rows: start.superblock.version >= VERSION_WITH_PACKING,
             sorter_lacks_space: false,
             activity: Activity::new(now.ticks),
             pool,
@@ -251,8 +248,8 @@ impl Writer {
     }
 
     /// Raises the format version for a sorted file. Returns true once that is durable.
-    pub fn allow_sorted_file(&mut self, is_packed: bool) -> bool {
-        self.superblock.allow_sorted_file(is_packed);
+    pub fn allow_sorted_file(&mut self) -> bool {
+        self.superblock.allow_sorted_file(true);
         self.version == self.superblock.version
     }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::RunOptions;
 use crate::routing::{Client, Topology};
 use crate::state::{Change, Key, State};
-use crate::tasks::{copy_of, millis};
+use crate::tasks::millis;
 use crate::topics::Round;
 use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_base::Quoted;
@@ -151,7 +151,7 @@ impl MissingAcls {
                     self.failure.message
                 ),
             },
-            code: self.failure.code,
+            ..self.failure
         })
     }
 }
@@ -188,7 +188,7 @@ pub async fn follow(
         let clients = [&mut *source, &mut *target];
         let result = follow_kind(kind, clients, topologies, state, options, round).await;
         let lacking = result.unwrap_or_else(|failure| {
-            round.errors.push(copy_of(&failure));
+            round.errors.push(failure.clone());
             Some(MissingAcls {
                 acls: None,
                 exposes_all: false,
@@ -260,7 +260,7 @@ async fn set_all(
     round: &mut Round,
 ) -> Result<Option<MissingAcls>, Failure> {
     let refusals = set(target, grants, false).await?;
-    let first = refusals.first().map(copy_of);
+    let first = refusals.first().cloned();
     round.errors.extend(refusals);
     let Some(failure) = first.filter(|_| kind == Kind::Acls) else {
         return Ok(None);

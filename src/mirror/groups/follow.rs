@@ -472,7 +472,7 @@ impl<'a> GroupSync<'a> {
                 |all: Vec<Group>| all.into_iter().map(|it| (it.name.clone(), it)).collect();
             listed.insert(peer.clone(), groups.map(by_name));
         }
-        let groups = listed[&peer].as_ref().map_err(crate::tasks::copy_of)?;
+        let groups = listed[&peer].as_ref().map_err(Failure::clone)?;
         let group = groups
             .get(name)
             .cloned()

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use thalweg_base::{ByteCount, LabelledMetric, Metric, Reading};
+use thalweg_base::{ByteCount, Metric, Reading};
 use thalweg_runtime::probe;
 use thalweg_runtime::real::ShardHome;
 use thalweg_shard::ShardConfig;
 
-static FREE: LabelledMetric = Metric::gauge(
+static FREE: Metric = Metric::gauge(
     "thalweg_disk_free_bytes",
     "Bytes that the broker can still use on the file system of a data directory.",
 )
 .by(&["path"]);
-static SIZE: LabelledMetric = Metric::gauge(
+static SIZE: Metric = Metric::gauge(
     "thalweg_disk_size_bytes",
     "Capacity of the file system of a data directory.",
 )
 .by(&["path"]);
-static RESERVE: LabelledMetric = Metric::gauge(
+static RESERVE: Metric = Metric::gauge(
     "thalweg_disk_reserve_bytes",
     "Free bytes below which the shards of a data directory get no new file for records.",
 )

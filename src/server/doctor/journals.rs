@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use thalweg_admin::BrokerConfig;
 use thalweg_base::ByteCount;
 use thalweg_wire::disk_use::DiskUse;
 
@@ -14,7 +13,7 @@ use crate::offline::inspection::Inspection;
 
 /// Checks the disk use and the sorting of a stopped broker. That of a running one is unknown unless
 /// its metrics are checked too. Other checks report directories that cannot be read.
-pub fn check(paths: &[PathBuf], broker: &BrokerConfig, has_metrics: bool) -> Vec<Finding> {
+pub fn check(paths: &[PathBuf], has_metrics: bool) -> Vec<Finding> {
     let Ok(Some(dir)) = data_dir::read_unlocked(paths) else {
         return Vec::new();
     };
@@ -22,16 +21,16 @@ pub fn check(paths: &[PathBuf], broker: &BrokerConfig, has_metrics: bool) -> Vec
         let why = "while a broker runs, without --metrics";
         return Vec::from_iter((!has_metrics).then(|| unknown(why)));
     }
-    check_stopped(&dir, broker).unwrap_or_default()
+    check_stopped(&dir).unwrap_or_default()
 }
 
-fn check_stopped(dir: &DataDir, broker: &BrokerConfig) -> Option<Vec<Finding>> {
+fn check_stopped(dir: &DataDir) -> Option<Vec<Finding>> {
     let inspection = Inspection::read(dir, false).ok()?;
     let shards = inspection.shards.iter();
     let shards = shards.map(|it| thalweg_shard::disk_use_of(&it.journal));
     Some(vec![
         known(shards.reduce(DiskUse::plus)?),
-        sorting::check_inspected(dir, &inspection, broker),
+        sorting::check_inspected(&inspection),
     ])
 }
 

@@ -20,5 +20,5 @@ pub mod machine;
 pub mod pacing;
 mod peer_lists;
 pub mod peers;
-pub mod sorting;
+mod sorting;
 pub mod storage;

@@ -1,34 +1,16 @@
 //! Reports how many segments are sorted by partition, and how much is due.
 
-use std::path::PathBuf;
-
-use thalweg_admin::BrokerConfig;
 use thalweg_base::ByteCount;
 
 use super::finding::Finding;
 use super::pacing::{per_shard, sum};
-use crate::data_dir::{self, DataDir};
 use crate::offline::inspection::Inspection;
 
-const ENABLE: &str = "thalweg config set --all-brokers journal.sort.enable=true    # 0.3.0 cannot \
-                      open the directory afterwards";
+const ENABLE: &str = "thalweg config set --all-brokers journal.sort.enable=true";
 const SHOW_DISK_USE: &str = "thalweg cluster status    # shows what fills the disk";
 
-/// Checks the directories of a stopped broker. Other checks report it if they cannot be read.
-pub fn check_stopped(paths: &[PathBuf], broker: &BrokerConfig) -> Option<Finding> {
-    let dir = data_dir::read_unlocked(paths).ok()??;
-    if data_dir::is_held(&dir.path) {
-        return None;
-    }
-    let inspection = Inspection::read(&dir, false).ok()?;
-    Some(check_inspected(&dir, &inspection, broker))
-}
-
-pub(super) fn check_inspected(
-    dir: &DataDir,
-    inspection: &Inspection,
-    broker: &BrokerConfig,
-) -> Finding {
+/// Checks the directories of a stopped broker.
+pub(super) fn check_inspected(inspection: &Inspection) -> Finding {
     let mut sorted = 0;
     let mut due = ByteCount(0);
     for shard in &inspection.shards {
@@ -39,14 +21,10 @@ pub(super) fn check_inspected(
             }
         }
     }
-    if dir.manifest.sorts_segments || sorted > 0 || broker.given("journal.sort.enable").is_some() {
-        return finding(sorted, due, "");
-    }
-    let state = "; off by default in this directory, so replays of small batches are slow";
-    finding(sorted, due, state).advice([ENABLE])
+    finding(sorted, due, "")
 }
 
-/// Checks the metrics of a running broker. Returns `None` if it is too old to have them.
+/// Checks the metrics of a running broker.
 pub(super) fn check_running(metrics: &str) -> Option<Finding> {
     let sorted = sum(metrics, "thalweg_journal_sorted_segments")?;
     let due = ByteCount(sum(metrics, "thalweg_journal_sort_due_bytes")?);
@@ -55,14 +33,9 @@ pub(super) fn check_running(metrics: &str) -> Option<Finding> {
     }
     let (state, fix) = match sum(metrics, "thalweg_journal_sort_enabled") {
         Some(0) => ("; turned off", ENABLE),
-        Some(_) => (
+        _ => (
             "; paused by low disk space or a failed write",
             SHOW_DISK_USE,
-        ),
-        // Version 0.4.0 does not tell the two apart.
-        None => (
-            "; turned off, or paused by low disk space or a failed write",
-            ENABLE,
         ),
     };
     Some(finding(sorted, due, state).advice([fix]))

@@ -5,12 +5,12 @@ use std::net::TcpListener;
 
 use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
-use thalweg_base::{LabelledMetric, Metric, NodeId, Reading};
+use thalweg_base::{Metric, NodeId, Reading};
 use thalweg_runtime::real::listen_dual_stack;
 
 use crate::settings::Settings;
 
-static NODE_INFO: LabelledMetric = Metric::gauge(
+static NODE_INFO: Metric = Metric::gauge(
     "thalweg_node_info",
     "Always 1. The label is the broker id by which the metrics of other nodes name this one.",
 )

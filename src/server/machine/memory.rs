@@ -26,13 +26,13 @@ use thalweg_base::limits::{
     BATCH_BYTES_MAX, CACHE_FLOOR_BYTES, COLD_FLOOR_BYTES, GROUP_MEMORY_BYTES, REQUEST_MEMORY_BYTES,
     REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_PART,
 };
-use thalweg_base::{ByteCount, LabelledMetric, Metric, Reading};
+use thalweg_base::{ByteCount, Metric, Reading};
 use thalweg_runtime::IDLE_BYTES_MAX;
 use thalweg_shard::{MemoryLimits, ShardConfig};
 
 use crate::config_file;
 
-static BUDGET: LabelledMetric = Metric::gauge(
+static BUDGET: Metric = Metric::gauge(
     "thalweg_memory_budget_bytes",
     "The parts into which the memory of the machine or cgroup is divided, over all shards.",
 )

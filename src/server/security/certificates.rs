@@ -9,7 +9,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use thalweg_admin::{BrokerConfig, ListenAt};
 use thalweg_base::failure::Failure;
-use thalweg_base::{LabelledMetric, Metric, Reading, WallMs};
+use thalweg_base::{Metric, Reading, WallMs};
 use thalweg_runtime::TlsProvider;
 use thalweg_tls::rustls::{self, ServerConnection};
 use thalweg_tls::{CertificateInfo, ClientAuth, ServerTls, TlsSettings, wall_time};
@@ -29,12 +29,12 @@ const POLLS_PER_RETRY: u64 = 120;
 /// The problems of the certificate in force are logged again once a day.
 const POLLS_PER_WARNING: u64 = 2 * 86_400;
 
-static REMAINING: LabelledMetric = Metric::gauge(
+static REMAINING: Metric = Metric::gauge(
     "thalweg_certificate_remaining_seconds",
     "Time until the listener's certificate expires; 0 after that.",
 )
 .by(&["listener"]);
-static REFUSED: LabelledMetric = Metric::gauge(
+static REFUSED: Metric = Metric::gauge(
     "thalweg_certificate_reload_failed",
     "1 while the listener's files are invalid, and older ones stay in force.",
 )

@@ -1,5 +1,4 @@
-//! The flags of `thalweg serve`, which `cli` parses. They are defined here because the released
-//! `Settings::resolve` takes them.
+//! The flags of `thalweg serve`, which `cli` parses.
 
 use std::path::{Path, PathBuf};
 

@@ -9,12 +9,8 @@ use thalweg_base::ShardId;
 /// The mapping of a node's shards to broker ids and ports (`listener.layout`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
-    /// The same as `Node`.
-    #[default]
-    Auto,
-    /// The same as `Node`.
-    Core,
     /// One broker id per node.
+    #[default]
     Node,
     /// One broker id and one port per shard, on a standalone node. A connection reaches its shard
     /// by the port, and never migrates.
@@ -25,11 +21,9 @@ impl Layout {
     /// Reads `listener.layout` from the broker config.
     pub fn of(broker: &BrokerConfig) -> Self {
         match broker.given("listener.layout") {
-            Some("core") => Self::Core,
-            Some("node") => Self::Node,
             Some("ports") => Self::Ports,
-            // The value was validated before.
-            Some(_) | None => Self::Auto,
+            // `auto` and `core` mean `node`.
+            Some(_) | None => Self::Node,
         }
     }
 
@@ -47,8 +41,8 @@ impl Layout {
         }
     }
 
-    /// Returns the maximum number of broker ids per node. `listener.ids.max` has no effect.
-    pub fn shown_max(self, _ids_max: u16) -> u16 {
+    /// Returns the maximum number of broker ids per node.
+    pub fn shown_max(self) -> u16 {
         if self.prefers_shards() { u16::MAX } else { 1 }
     }
 
@@ -59,10 +53,7 @@ impl Layout {
 
     /// Returns whether clients see one broker per shard.
     pub fn prefers_shards(self) -> bool {
-        match self {
-            Self::Ports => true,
-            Self::Auto | Self::Core | Self::Node => false,
-        }
+        self == Self::Ports
     }
 }
 
@@ -72,13 +63,11 @@ mod tests {
 
     #[test]
     fn only_the_ports_layout_has_a_port_per_shard_and_no_migration() {
-        for layout in [Layout::Auto, Layout::Core, Layout::Node] {
-            assert_eq!(layout.port(9092, ShardId(3)), 9092);
-            assert_eq!(layout.shown_max(8), 1);
-            assert!(layout.migrates());
-        }
+        assert_eq!(Layout::Node.port(9092, ShardId(3)), 9092);
+        assert_eq!(Layout::Node.shown_max(), 1);
+        assert!(Layout::Node.migrates());
         assert_eq!(Layout::Ports.port(9092, ShardId(3)), 9095);
-        assert!(Layout::Ports.shown_max(8) > 256);
+        assert!(Layout::Ports.shown_max() > 256);
         assert!(!Layout::Ports.migrates());
     }
 }

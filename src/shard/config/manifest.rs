@@ -14,7 +14,7 @@ use thalweg_cluster::history::HistoryPosition;
 use thalweg_journal::Settings;
 
 /// The newest layout of a data directory that this version reads and writes. Format 2 differs
-/// from 1 only in the default of `journal.pack.enable`.
+/// from 1 only in that 0.5.0 packs its rows by default.
 pub const FORMAT: u32 = 2;
 
 /// The valid segment sizes. In practice only powers of two are written.
@@ -54,8 +54,7 @@ pub struct Manifest {
     /// Whether a start has added shards to the existing ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_added_shards: bool,
-    /// The default of `journal.sort.enable`. It is off in a directory of an earlier release, which
-    /// could not open it again.
+    /// Only 0.5.0 reads this, after a downgrade: its default of `journal.sort.enable`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sorts_segments: bool,
     /// The segment file size. Omitted from the file if it is the default.
@@ -130,12 +129,6 @@ impl Manifest {
             });
         }
         self
-    }
-
-    /// Returns the default of `journal.pack.enable`. It is off in a directory of an earlier
-    /// release, which could not open it again.
-    pub fn packs_rows(&self) -> bool {
-        self.format >= 2
     }
 
     /// Returns the journal settings for a shard.

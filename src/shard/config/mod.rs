@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use thalweg_admin::{BrokerConfig, InForce, Loggers, Site};
 use thalweg_base::limits::{
-    FETCH_BYTES_MAX, FETCH_SESSIONS_MAX, FRAME_BYTES_MAX, IDLE_WAIT, LISTENER_IDS_MAX,
-    PARTITIONS_PER_TOPIC_MAX, REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
+    FETCH_BYTES_MAX, FETCH_SESSIONS_MAX, FRAME_BYTES_MAX, IDLE_WAIT, PARTITIONS_PER_TOPIC_MAX,
+    REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
 };
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
 use thalweg_cluster::history::HistoryPosition;
@@ -59,8 +59,6 @@ pub struct ShardConfig {
     pub addresses: Addresses,
     /// `listener.layout`: which broker ids clients see.
     pub layout: Layout,
-    /// `listener.ids.max`, which has no effect.
-    pub ids_max: u16,
     pub journal: Settings,
     pub partitions: PartitionsSettings,
     pub defaults: Defaults,
@@ -184,8 +182,7 @@ impl ShardConfig {
             shards,
             has_added_shards: false,
             addresses,
-            layout: Layout::Auto,
-            ids_max: LISTENER_IDS_MAX,
+            layout: Layout::Node,
             journal,
 
             partitions: PartitionsSettings::default(),
@@ -237,7 +234,6 @@ impl ShardConfig {
             idle: number("connections.max.idle.ms").map(Span::millis),
         };
         self.layout = Layout::of(&broker);
-        self.ids_max = optional(&broker, "listener.ids.max").unwrap_or(LISTENER_IDS_MAX);
         if let Some(time) = number("producer.id.expiration.ms") {
             self.partitions.producer_expiration = Span::millis(time);
         }

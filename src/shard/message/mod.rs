@@ -360,7 +360,8 @@ pub struct FetchedPart {
     pub batches: Vec<Slice>,
     /// The aborted transactions in `batches`, for `read_committed` consumers.
     pub aborted: Vec<Aborted>,
-    /// What the further batches of its stretches count against `FETCH_BATCHES_MAX`.
+    /// What the further batches of its stretches count against `FETCH_BATCHES_MAX`. Those from the
+    /// object store count nothing, since they are not handled one by one.
     pub stretch_weight: u32,
     /// Whether the offset is below the local start. Without batches, they may still be loading.
     pub is_remote: bool,

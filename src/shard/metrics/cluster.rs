@@ -6,7 +6,7 @@
 //! remaining nodes reports its local view.
 
 use crate::machine::Shard;
-use thalweg_base::{LabelledMetric, Metric, NodeId, Reading};
+use thalweg_base::{Metric, NodeId, Reading};
 use thalweg_cluster::{Metadata, ReplicaSet};
 
 static LED: Metric = Metric::gauge(
@@ -30,7 +30,7 @@ static SET_ASIDE: Metric = Metric::gauge(
     "thalweg_set_aside_copies",
     "Copies of records that this shard keeps, because no other replica was known to have them.",
 );
-static PEER_UP: LabelledMetric = Metric::gauge(
+static PEER_UP: Metric = Metric::gauge(
     "thalweg_peer_up",
     "1: this shard has a link to the one of its number on the other node.",
 )

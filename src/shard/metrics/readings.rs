@@ -3,7 +3,7 @@
 use crate::machine::Shard;
 use crate::partitions::disk_use_of;
 use thalweg_base::activity::Activity;
-use thalweg_base::{LabelledMetric, Metric, Now, Reading};
+use thalweg_base::{Metric, Now, Reading};
 use thalweg_wire::disk_use::DiskUse;
 
 use super::lag::LagMonitor;
@@ -70,12 +70,12 @@ static FAILED: Metric = Metric::gauge(
     "thalweg_journal_failed",
     "1: the journal's disk has failed, and its partitions have no leader until a restart.",
 );
-static DISK_USE: LabelledMetric = Metric::gauge(
+static DISK_USE: Metric = Metric::gauge(
     "thalweg_journal_disk_bytes",
     "Bytes of the journal's files: retained batches, their index, dead bytes, and spare space.",
 )
 .by(&["kind"]);
-static CLEANUP_HELD: LabelledMetric = Metric::gauge(
+static CLEANUP_HELD: Metric = Metric::gauge(
     "thalweg_cleanup_held",
     "1: this reason holds back retention, compaction or moves to the object store. 'thalweg \
      cluster status' has the remedy.",

@@ -1,11 +1,11 @@
 //! Metrics of requests, by API.
 
-use thalweg_base::{LabelledMetric, Metric, Reading, Span, SpanHistogram};
+use thalweg_base::{Metric, Reading, Span, SpanHistogram};
 use thalweg_wire::ApiKey;
 
-static REQUESTS: LabelledMetric =
+static REQUESTS: Metric =
     Metric::counter("thalweg_requests_total", "Decoded requests, by API.").by(&["api"]);
-static REQUEST_SECONDS: LabelledMetric = Metric::histogram(
+static REQUEST_SECONDS: Metric = Metric::histogram(
     "thalweg_request_seconds",
     "Time from the last byte of a request until its response is queued, by API. Produce includes \
      the flush; Fetch, JoinGroup and SyncGroup include the wait that the client asked for.",

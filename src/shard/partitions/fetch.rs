@@ -5,10 +5,9 @@ use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
 use thalweg_base::{ByteCount, ShardId};
-use thalweg_journal::{ENTRIES_PER_SLICE, JournalError, ReadDone, Slice, StreamId};
+use thalweg_journal::{JournalError, ReadDone, Slice, StreamId};
 use thalweg_log::{LogError, Offset, ReadPlan};
 use thalweg_tier::FetchLimits;
-use thalweg_wire::batch::BatchHeader;
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
 use super::{ReplicaManager, wait_token, watch_token};
@@ -211,7 +210,9 @@ impl ReplicaManager {
             Some(done) => {
                 let translate = |error| self.partitions.read_error(plan.stream, error);
                 let result = done.result.map_err(translate);
-                ReadState::Done(result.map(|batches| self.with_batches(fetched, batches)))
+                ReadState::Done(
+                    result.map(|it| self.with_batches(fetched, it, done.stretch_weight)),
+                )
             }
             None => {
                 let aborted = self.partitions.count_aborted(&plan, None);
@@ -227,7 +228,12 @@ impl ReplicaManager {
     }
 
     /// Builds a partition's result from the batches read and the aborted transactions among them.
-    fn with_batches(&self, part: FetchedPart, mut batches: Vec<Slice>) -> FetchedPart {
+    fn with_batches(
+        &self,
+        part: FetchedPart,
+        mut batches: Vec<Slice>,
+        stretch_weight: u32,
+    ) -> FetchedPart {
         // Consumers skip holes.
         batches.retain(|batch| !batch.head.is_hole());
         let aborted = match batches.last() {
@@ -240,7 +246,7 @@ impl ReplicaManager {
         FetchedPart {
             plan: part.plan,
             is_remote: part.is_remote,
-            stretch_weight: stretch_weight(&batches),
+            stretch_weight,
             batches,
             aborted,
         }
@@ -295,7 +301,7 @@ impl ReplicaManager {
             let counted = self.partitions.count_aborted(&fetched.plan, Some(until));
             let error = match done.result {
                 Ok(batches) if counted == (aborted, until) => {
-                    return Ok(self.with_batches(fetched, batches));
+                    return Ok(self.with_batches(fetched, batches, done.stretch_weight));
                 }
                 // Retention, compaction or a deletion has removed aborted transactions during the
                 // read. Their records would pass for committed ones, so the client fetches again.
@@ -337,19 +343,4 @@ pub(super) fn without_records(plan: ReadPlan) -> FetchedPart {
         stretch_weight: 0,
         is_remote: false,
     }
-}
-
-/// Estimates `FetchedPart::stretch_weight` from the size of the first batch of each slice.
-#[inline]
-pub(super) fn stretch_weight(slices: &[Slice]) -> u32 {
-    // The first slice is a single batch. A stretch has at least one record per batch.
-    let long = slices
-        .iter()
-        .skip(1)
-        .filter(|it| it.head.count as usize > ENTRIES_PER_SLICE);
-    let further_batches = |slice: &Slice| {
-        let size = BatchHeader::parse(&slice.payload).ok()?.size()?;
-        (slice.payload.len() / size).checked_sub(1)
-    };
-    (long.filter_map(further_batches).sum::<usize>() / ENTRIES_PER_SLICE) as u32
 }

@@ -21,7 +21,7 @@ use thalweg_tier::{Context, DeletionTicket, FetchLimits, RemoteRead, RemoteSearc
 
 use super::ReplicaManager;
 use super::acks::ReplyId;
-use super::fetch::{ReadState, stretch_weight, without_records};
+use super::fetch::{ReadState, without_records};
 use super::reads::{PendingFetch, PendingFetchId, PendingSearch, QueryPlace};
 
 /// The longest that a query waits for the store. It is below the clients' request timeout.
@@ -104,7 +104,6 @@ impl ReplicaManager {
         }
         match (self.tiering).fetch(&plan, limits, &mut self.partitions, self.acks.now) {
             Ok(RemoteRead::Batches(batches, aborted)) => {
-                fetched.stretch_weight = stretch_weight(&batches);
                 (fetched.batches, fetched.aborted) = (batches, aborted);
             }
             Ok(RemoteRead::Journal(local_start)) => {

@@ -83,7 +83,7 @@ impl BrokerView<'_> {
         }
         let layout = self.config.layout;
         let shards = self.config.shards.iter();
-        let shown = shards.take(layout.shown_max(self.config.ids_max).into());
+        let shown = shards.take(layout.shown_max().into());
         let brokers = shown.map(|shard| {
             let host = local.host.clone();
             let port = u16::try_from(layout.port(local.port, *shard)).unwrap_or(local.port);

@@ -97,7 +97,7 @@ fn broker_row(key: &BrokerKey) -> String {
         _ => cell(key.doc),
     };
     let cells = [
-        name(key.name, key.is_kafkas()) + &short.unwrap_or_default(),
+        name(key.name, key.is_kafkas) + &short.unwrap_or_default(),
         values(key.kind, key.bounds),
         default(key.default),
         dynamic.to_owned(),
@@ -108,7 +108,7 @@ fn broker_row(key: &BrokerKey) -> String {
 
 fn topic_row(key: &ConfigKey) -> String {
     let broker = BrokerKey::find(key.broker_name);
-    let is_kafkas = broker.map_or(key.name != MIRROR_STATE, BrokerKey::is_kafkas);
+    let is_kafkas = broker.map_or(key.name != MIRROR_STATE, |it| it.is_kafkas);
     let cells = [
         name(key.name, is_kafkas),
         values(key.kind, key.bounds),

@@ -10,7 +10,6 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::Admin;
-use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::responses::Entries;
 use crate::{Coordinator, Failure, NEWEST, member, requests, shown};
@@ -128,7 +127,7 @@ fn describe_any(coordinator: &mut Coordinator) -> Result<GroupDescription, Failu
             return Ok(found);
         }
     }
-    Err(not_found(format!(
+    Err(Failure::not_found(format!(
         "group {}; 'thalweg group list' shows the existing groups",
         shown(&coordinator.group_id())
     )))

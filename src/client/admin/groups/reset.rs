@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::{Admin, Offsets, shares};
-use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::member::{self, GroupMember};
 use crate::{Coordinator, EARLIEST, Failure, Interface, LATEST};
@@ -219,7 +218,7 @@ impl<'r> OffsetReset<'r> {
         let exists = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
         if let Some(absent) = only.iter().find(|number| !exists(number)) {
             let place = interface.choose("`thalweg topic describe`", "the topic's page");
-            return Err(not_found(format!(
+            return Err(Failure::not_found(format!(
                 "partition {topic}:{absent}; {place} shows the existing partitions"
             )));
         }

@@ -7,7 +7,6 @@ mod hanging;
 use std::collections::BTreeMap;
 
 use super::Admin;
-use crate::cause::not_found;
 use crate::coordinator::KeyType;
 use crate::{Coordinator, Failure, NEWEST, shown, text};
 use thalweg_wire::ErrorCode;
@@ -141,7 +140,7 @@ fn described(coordinator: &mut Coordinator, id: &str) -> Result<TransactionInfo,
     let state = reply.transaction_states.into_iter().next();
     let unknown = ErrorCode::TransactionalIdNotFound.code();
     let Some(state) = state.filter(|state| state.error_code != unknown) else {
-        return Err(not_found(format!(
+        return Err(Failure::not_found(format!(
             "transactional id {}; 'thalweg transaction list --all' shows the \
              existing ids",
             shown(id)

@@ -12,10 +12,10 @@ use super::cache::{Cache, items_kept_for};
 use super::{REQUEST_TIMEOUT, RETRY_TIMEOUT, api_error};
 use crate::api::{ApiError, ApiRequest};
 use thalweg_base::Span;
-use thalweg_base::failure::Failure;
+use thalweg_base::failure::{Cause, Failure};
 use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::nonblocking::Driver;
-use thalweg_client::{Admin, Cause, Client, Pool, cause_of, lock, shown};
+use thalweg_client::{Admin, Client, Pool, lock, shown};
 use thalweg_mirror::{STATE_TOPIC, Side, Status, Timing};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult as Config;
@@ -95,7 +95,7 @@ impl Mirror {
         let status = net.block_on(thalweg_mirror::status(&net, &timing));
         // A user with Describe but without Read gets the denial in the words of the other routes.
         let denial = ErrorCode::TopicAuthorizationFailed;
-        if (status.as_ref()).is_err_and(|it| cause_of(it) == Cause::Broker(denial)) {
+        if (status.as_ref()).is_err_and(|it| it.cause == Cause::Broker(denial.code())) {
             connector.check(denial.code(), None, STATE_TOPIC)?;
         }
         status

@@ -15,14 +15,9 @@ fn check_usage(world: &World) -> DiskUsage {
 
 #[test]
 fn the_usage_adds_up_to_the_files_through_sorting_deletion_and_a_restart() {
-    check_usage_over_time(false, 146..180);
     // These files are small, so their runs and their half-empty pages count for much.
-    check_usage_over_time(true, 50..90);
-}
-
-fn check_usage_over_time(packs_rows: bool, index_bytes: std::ops::Range<u64>) {
+    let index_bytes = 50..90;
     let mut world = World::new(1);
-    world.packs_rows = packs_rows;
     let segment = settings().segment_bytes.0;
     world.settle();
     assert!(check_usage(&world).spare.0 > segment * 19 / 10);

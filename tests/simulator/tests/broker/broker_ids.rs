@@ -44,10 +44,8 @@ const CLIENTS: [ClientKind; 17] = [
 ];
 
 /// Each layout, with the id and port of the brokers that it shows for three shards.
-const LAYOUTS: [(SetLayout, &[(i32, i32)]); 5] = [
+const LAYOUTS: [(SetLayout, &[(i32, i32)]); 3] = [
     (|_| {}, &[(1000, 9092)]),
-    (|config| config.layout = Layout::Auto, &[(1000, 9092)]),
-    (|config| config.layout = Layout::Core, &[(1000, 9092)]),
     (|config| config.layout = Layout::Node, &[(1000, 9092)]),
     (with_ports, &PORTS),
 ];

@@ -3,7 +3,6 @@
 use super::transactions::{Producer, aborted};
 use super::*;
 use simulator::broker::boot::metric_by_shard;
-use simulator::broker::configs::{BROKER, SET, edit_of};
 use thalweg_base::limits::FETCH_BATCHES_MAX;
 use thalweg_base::random::Random;
 use thalweg_wire::batch::BatchHeader;
@@ -88,27 +87,10 @@ fn with_small_segments(config: &mut thalweg_shard::ShardConfig) {
     config.journal.chunk_bytes = ByteCount::kib(256);
 }
 
-fn with_packed_rows(config: &mut thalweg_shard::ShardConfig) {
-    with_small_segments(config);
-    let key = thalweg_admin::BrokerKey::find("journal.pack.enable").unwrap();
-    let broker = std::sync::Arc::make_mut(&mut config.broker);
-    broker.set(key, "true").unwrap();
-}
-
 /// Returns a broker whose partitions begin in sorted files, which it still has in its cache.
-fn sorted_broker(packs_rows: bool) -> (Broker, Vec<Log>) {
-    let configure = if packs_rows {
-        with_packed_rows
-    } else {
-        with_small_segments
-    };
-    let mut broker = Broker::start_with(2, configure);
+fn sorted_broker() -> (Broker, Vec<Log>) {
+    let mut broker = Broker::start_with(2, with_small_segments);
     broker.create_topic("t", PARTITIONS);
-    let (socket, edits) = (
-        broker.connect(),
-        [("journal.sort.enable", SET, Some("true"))],
-    );
-    broker.call(socket, &edit_of(BROKER, "", &edits), 1);
     let logs = write(&mut broker, &mut Random::with_seed(1));
     broker.advance(Span::seconds(60));
     let sorted = metric_by_shard(&broker.world, 2, "thalweg_journal_sorted_segments");
@@ -129,7 +111,7 @@ fn read_bytes(broker: &Broker) -> u64 {
 
 #[test]
 fn a_fetch_of_several_shards_with_large_limits_reads_its_stretches_once() {
-    let (mut broker, _) = sorted_broker(true);
+    let (mut broker, _) = sorted_broker();
     empty_caches(&mut broker);
     let socket = broker.connect();
     let starts = Vec::from_iter((0..PARTITIONS).map(|it| ("t", it, 0)));
@@ -147,15 +129,13 @@ fn a_fetch_of_several_shards_with_large_limits_reads_its_stretches_once() {
 
 #[test]
 fn fetches_of_sorted_records_return_whole_batches_within_their_limits() {
-    for packs_rows in [false, true] {
-        let (mut broker, logs) = sorted_broker(packs_rows);
+    let (mut broker, logs) = sorted_broker();
 
-        check_random_fetches(&mut broker, &logs);
-        assert_eq!(read_bytes(&broker), 0, "the sorted files are cached");
-        empty_caches(&mut broker);
-        check_random_fetches(&mut broker, &logs);
-        assert!(read_bytes(&broker) > 0);
-    }
+    check_random_fetches(&mut broker, &logs);
+    assert_eq!(read_bytes(&broker), 0, "the sorted files are cached");
+    empty_caches(&mut broker);
+    check_random_fetches(&mut broker, &logs);
+    assert!(read_bytes(&broker) > 0);
 }
 
 fn check_random_fetches(broker: &mut Broker, logs: &[Log]) {

@@ -67,7 +67,6 @@ pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
     let mut harness = Harness::new(disk, journal, Model::default(), random.next_u64(), START);
     if matches!(kind, Corruption::BadPackedPage) {
         (harness.sorts, harness.is_disk_fast) = (true, true);
-        harness.journal.pack_rows();
     }
     for _ in 0..200 + random.below(if harness.is_disk_fast { 4_000 } else { 1_000 }) {
         harness.step();

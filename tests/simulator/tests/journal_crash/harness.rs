@@ -36,8 +36,6 @@ pub struct Harness {
     /// Whether the disk keeps up with the writers, so that background work gets far.
     pub is_disk_fast: bool,
     pub sorts: bool,
-    /// Packed rows are turned on after this many sorted files, so that a journal has both kinds.
-    plain_files: usize,
     /// Whether an operation on a sorted file has begun or ended since this was last reset.
     pub has_sorter_acted: bool,
     sorted_files: BTreeSet<FileId>,
@@ -125,7 +123,6 @@ impl Harness {
             is_one_busy: random.one_in(2),
             is_disk_fast: random.one_in(2),
             sorts: !random.one_in(3),
-            plain_files: [0, 2, 1, usize::MAX][seed as usize % 4],
             has_sorter_acted: false,
             sorted_files: BTreeSet::new(),
             sorter_tickets: BTreeSet::new(),
@@ -459,9 +456,6 @@ impl Harness {
             is_enabled: self.sorts,
             delay: Wait::millis(20),
         };
-        if self.sorted_files.len() >= self.plain_files {
-            self.journal.pack_rows();
-        }
         self.journal.sort(sorting, self.now);
         if self.sorts {
             self.journal.survey();

@@ -58,7 +58,6 @@ pub struct Scenario {
     pub partitions: i32,
     pub value_bytes: usize,
     pub sorts: bool,
-    pub packs: bool,
     /// Whether the records from before the mark all have the same timestamp.
     pub has_one_timestamp: bool,
     /// The topics beside `TOPIC`.
@@ -89,7 +88,6 @@ impl Scenario {
             partitions: 48,
             value_bytes: 4_000,
             sorts: true,
-            packs: true,
             has_one_timestamp: false,
             others: Vec::new(),
             small_limits: &[],
@@ -134,7 +132,6 @@ impl Scenario {
             partitions,
             value_bytes,
             sorts,
-            packs: pick(2) > 0,
             has_one_timestamp: pick(5) == 0,
             events: events.to_vec(),
         }
@@ -157,7 +154,6 @@ impl Run {
         world.cluster.broker_configs.truncate(1);
         world.cluster.broker_configs.extend([
             ("journal.sort.enable", scenario.sorts.to_string()),
-            ("journal.pack.enable", scenario.packs.to_string()),
             ("auto.balance.enable", "true".into()),
             ("auto.balance.delay.ms", "20000".into()),
             ("auto.balance.dead.node.ms", "10000".into()),

@@ -91,7 +91,6 @@ impl World {
         cluster.broker_configs = vec![
             ("remote.log.storage.system.enable", "true".into()),
             ("journal.sort.enable", "true".into()),
-            ("journal.pack.enable", "true".into()),
             ("log.retention.check.interval.ms", "200".into()),
         ];
         let mut world = Self {

@@ -252,7 +252,7 @@ impl Scenario {
     }
 
     /// Draws whether segments are sorted. Without a delay, they are within a short run.
-    fn sort_configs(&self) -> [(&'static str, String); 3] {
+    fn sort_configs(&self) -> [(&'static str, String); 2] {
         let random = &mut stream(self.seed, "sorting");
         [
             ("journal.sort.enable", (!random.one_in(4)).to_string()),
@@ -260,7 +260,6 @@ impl Scenario {
                 "journal.sort.delay.ms",
                 pick(random, &[0, 0, 4_000]).to_string(),
             ),
-            ("journal.pack.enable", (!random.one_in(4)).to_string()),
         ]
     }
 

@@ -191,7 +191,7 @@ impl Simulation {
         }
     }
 
-    /// Does what the manual advises for a directory of an old release, and for a large state.
+    /// Does what the manual advises for a large state.
     fn turn_sorting_on(&mut self) -> Checked {
         self.tally.hit("sorting turned on");
         self.scenario.sorts = true;

@@ -48,7 +48,6 @@ pub struct Scenario {
     sort_delay_ms: &'static str,
     cache: ByteCount,
     parts_max: usize,
-    packs_rows: bool,
 }
 
 fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
@@ -73,7 +72,6 @@ impl Scenario {
             cache: ByteCount::kib(pick(random, &[512, 4_096])),
             parts_max: pick(random, &[6, 32]),
             // This takes no draw, so that a seed keeps its load.
-            packs_rows: !small_disk.is_multiple_of(4 * SEGMENT),
         }
     }
 
@@ -91,7 +89,6 @@ impl Scenario {
         let mut broker = BrokerConfig::default();
         for (name, value) in [
             ("journal.sort.enable", &*self.sorts.to_string()),
-            ("journal.pack.enable", &*self.packs_rows.to_string()),
             ("journal.sort.delay.ms", self.sort_delay_ms),
             ("log.retention.check.interval.ms", "5000"),
             ("producer.id.expiration.ms", expiration),
