@@ -48,12 +48,10 @@ fn cpu_us() -> f64 {
 }
 
 fn by_driver(trips: u64) -> u64 {
-    let name = format!("thalweg-bench-bridge-{}", std::process::id());
-    let directory = std::env::temp_dir().join(name);
-    std::fs::create_dir_all(&directory).expect("a scratch directory");
+    let directory = tempfile::tempdir().expect("a scratch directory");
     let home = |number| ShardHome {
         shard: ShardId(number),
-        directory: directory.clone(),
+        directory: directory.path().to_owned(),
     };
     let config = Config {
         cores: vec![0, 1],
@@ -72,7 +70,6 @@ fn by_driver(trips: u64) -> u64 {
         })
     };
     run(config, make).expect("it runs");
-    let _ = std::fs::remove_dir_all(&directory);
     trips * 2
 }
 

@@ -17,6 +17,7 @@ use support::broker::Broker;
 use support::wire::{Wire, topic_name};
 use support::{Size, print_head};
 use thalweg_base::ByteCount;
+use thalweg_client::Connector;
 use thalweg_load::admin::Admin;
 use thalweg_load::{Latencies, Length, Plan};
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
@@ -67,7 +68,8 @@ fn measure_with_writer(broker: &Broker, plan: &Plan, topic: &str, is_compacted: 
         ("cleanup.policy".into(), policy.into()),
         ("min.cleanable.dirty.ratio".into(), "0.1".into()),
     ];
-    let mut admin = Admin::connect(broker.address).expect("the broker listens");
+    let mut admin =
+        Admin::connect(broker.address, &Connector::plaintext()).expect("the broker listens");
     admin.create_topics(&keyed).expect("a new topic");
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));

@@ -87,7 +87,7 @@ fn measure(has_console: bool, size: &Size) -> Measured {
     };
     let broker = Broker::start_as("console", "2", config);
     let plan = plan(&broker, size);
-    let mut admin = Admin::connect(broker.address).expect("a connection");
+    let mut admin = Admin::connect(broker.address, &Connector::plaintext()).expect("a connection");
     admin.create_topics(&plan).expect("the topics");
     let groups = commit_offsets(&broker, &plan);
     if !has_console {

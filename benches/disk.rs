@@ -72,8 +72,8 @@ fn main() {
     let mut outcomes: HashMap<Variant, Vec<Outcome>> = HashMap::new();
     for _ in 0..rounds {
         for variant in variants() {
-            let scratch = Scratch::new(&root);
-            let outcome = measure(variant, &scratch.0, bytes.min(variant.group_kib << 20));
+            let scratch = tempfile::tempdir_in(&root).expect("a scratch directory");
+            let outcome = measure(variant, scratch.path(), bytes.min(variant.group_kib << 20));
             outcomes.entry(variant).or_default().push(outcome);
         }
     }
@@ -125,23 +125,6 @@ fn median(all: &[Outcome], of: impl Fn(&Outcome) -> f64) -> f64 {
     let mut values: Vec<f64> = all.iter().map(of).collect();
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
-}
-
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(root: &Path) -> Self {
-        let path = root.join(format!("thalweg-bench-disk-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).expect("a scratch directory");
-        Self(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }
 
 fn group(kib: u64) -> Bytes {

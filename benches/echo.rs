@@ -123,8 +123,7 @@ fn outcome(prefix: &str, work: impl FnOnce() -> Vec<u64>) -> Outcome {
 }
 
 fn with_driver(work: impl FnOnce(SocketAddr) -> Vec<u64>) -> Outcome {
-    let directory = std::env::temp_dir().join(format!("thalweg-bench-echo-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).expect("a scratch directory");
+    let directory = tempfile::tempdir().expect("a scratch directory");
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let listeners = Listeners::bind(&[any], 1).expect("a free port");
     let address = listeners.addresses()[0];
@@ -134,7 +133,7 @@ fn with_driver(work: impl FnOnce(SocketAddr) -> Vec<u64>) -> Outcome {
         pin: false,
         shards: vec![ShardHome {
             shard: ShardId(0),
-            directory: directory.clone(),
+            directory: directory.path().to_owned(),
         }],
         listeners,
         buffered: true,
@@ -146,7 +145,6 @@ fn with_driver(work: impl FnOnce(SocketAddr) -> Vec<u64>) -> Outcome {
     let outcome = outcome("core-", || work(address));
     stopper.stop();
     process.join().expect("no panic").expect("it runs");
-    let _ = std::fs::remove_dir_all(&directory);
     outcome
 }
 

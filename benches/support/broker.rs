@@ -11,7 +11,7 @@ use thalweg_base::Span;
 use thalweg_client::Connector;
 use thalweg_load::admin::Admin;
 use thalweg_load::process::ProcessSample;
-use thalweg_load::{Observer, Outcome, Plan, WindowScope, run_as};
+use thalweg_load::{Batching, Observer, Outcome, Plan, run};
 use thalweg_runtime::probe::{DeviceFinding, DeviceProbe, free_ports, measure};
 
 const CORES: &str = "2";
@@ -83,7 +83,7 @@ impl Broker {
 
     fn await_ready(&self) {
         let started = Instant::now();
-        while Admin::connect_as(self.address, &self.connector)
+        while Admin::connect(self.address, &self.connector)
             .and_then(|mut it| it.brokers())
             .is_err()
         {
@@ -136,8 +136,12 @@ impl Broker {
             before: 0.0,
             after: 0.0,
         };
-        let outcome =
-            run_as(plan, WindowScope::Leader, &self.connector, &mut watch).expect("a run");
+        // Batches of one size make the runs of two builds comparable.
+        let plan = Plan {
+            batching: Batching::Fixed,
+            ..plan.clone()
+        };
+        let outcome = run(&plan, &self.connector, &mut watch).expect("a run");
         let (verdict, failure) = (&outcome.verdict, &outcome.failure);
         assert!(
             outcome.holds(),

@@ -16,21 +16,17 @@ pub enum BrokerKind {
     Thalweg,
     Kafka,
     KafkaFlushed,
-    ThalwegNode,
     ThalwegPorts,
     ThalwegRelaxed,
-    ThalwegAuto,
     ThalwegUnvalidated,
 }
 
 /// The broker kinds that `--against` accepts by name.
-const KINDS: [BrokerKind; 7] = [
+const KINDS: [BrokerKind; 5] = [
     BrokerKind::Kafka,
     BrokerKind::KafkaFlushed,
-    BrokerKind::ThalwegNode,
     BrokerKind::ThalwegPorts,
     BrokerKind::ThalwegRelaxed,
-    BrokerKind::ThalwegAuto,
     BrokerKind::ThalwegUnvalidated,
 ];
 
@@ -40,10 +36,8 @@ impl BrokerKind {
             Self::Thalweg => THALWEG,
             Self::Kafka => "kafka",
             Self::KafkaFlushed => "kafka-flushed",
-            Self::ThalwegNode => "thalweg-node",
             Self::ThalwegPorts => "thalweg-ports",
             Self::ThalwegRelaxed => RELAXED,
-            Self::ThalwegAuto => "thalweg-auto",
             Self::ThalwegUnvalidated => "thalweg-unvalidated",
         }
     }
@@ -236,10 +230,10 @@ mod tests {
     #[test]
     fn attributes_apply_only_to_the_preceding_broker() {
         let all =
-            gathered("kafka,one=127.0.0.1:1,pid=7,data=/d,two=127.0.0.1:2,thalweg-node").unwrap();
+            gathered("kafka,one=127.0.0.1:1,pid=7,data=/d,two=127.0.0.1:2,thalweg-ports").unwrap();
 
         let names: Vec<&str> = all.iter().map(BrokerSpec::name).collect();
-        assert_eq!(names, ["kafka", "one", "two", "thalweg-node"]);
+        assert_eq!(names, ["kafka", "one", "two", "thalweg-ports"]);
         let local = |at: usize| match &all[at] {
             BrokerSpec::Running(running) => {
                 (&running.local.pids[..], running.local.data.as_deref())

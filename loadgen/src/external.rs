@@ -120,7 +120,7 @@ pub fn first_responsive(brokers: &[Address], connector: &Connector) -> Result<Ad
     let attempts = brokers.iter().map(|it| (it.clone(), connector.clone()));
     // A frozen broker still accepts connections, so wait for a response.
     let greet = |(broker, connector): (Address, Connector)| {
-        Admin::connect_as(broker.socket, &connector).map(|_| broker)
+        Admin::connect(broker.socket, &connector).map(|_| broker)
     };
     let is_final = |error: &LoadError| matches!(error, LoadError::Security(_));
     let found = match brokers {

@@ -4,19 +4,12 @@ use std::time::Duration;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
+use thalweg_client::values::duration::exact_duration;
 
-/// Unit suffixes and their factors. Longer suffixes come first: `ms` before `s`.
+/// Unit suffixes and their factors.
 type Units = [(&'static str, f64)];
 
 const COUNT_UNITS: &Units = &[("k", 1e3), ("m", 1e6), ("g", 1e9)];
-const TIME_UNITS: &Units = &[
-    ("ms", 1e-3),
-    ("s", 1.0),
-    ("min", 60.0),
-    ("m", 60.0),
-    ("h", 3_600.0),
-    ("d", 86_400.0),
-];
 /// The maximum duration. Times are summed in 64-bit nanoseconds, which hold 584 years.
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
@@ -39,21 +32,21 @@ pub fn parse_rate(text: &str) -> Result<u64, String> {
 
 /// Parses a duration into seconds: `10`, `0.5`, `500ms`, `10s`, `5m`, `2h` or `1d`.
 pub fn parse_seconds(text: &str) -> Result<f64, String> {
-    let seconds = with_unit(text, TIME_UNITS).filter(|it| *it <= TIME_MAX.as_secs_f64());
+    let seconds = time_in(text, Duration::from_secs(1));
     seconds.ok_or_else(|| "expected seconds, or a duration such as 500ms, 30s, 5m or 2h".into())
 }
 
 /// Parses milliseconds: `5`, `0.5` or `5ms`.
 pub fn parse_milliseconds(text: &str) -> Result<f64, String> {
-    let ms = with_unit(text, &[("ms", 1.0)]).filter(|it| *it <= TIME_MAX.as_secs_f64() * 1e3);
+    let ms = time_in(text, Duration::from_millis(1));
     ms.ok_or_else(|| "expected milliseconds, such as 5 or 0.5".into())
 }
 
 /// Parses a positive latency into microseconds. The unit is required, because other flags read a
 /// bare number as seconds, and a latency is mostly meant in milliseconds.
 pub fn parse_latency_us(text: &str) -> Result<f64, String> {
-    let us = with_unit(text, &[("us", 1.0), ("ms", 1e3), ("s", 1e6)]);
-    let us = us.filter(|it| *it > 0.0 && text.ends_with('s'));
+    let us = exact_duration(text).filter(|it| !it.is_zero());
+    let us = us.map(|it| it.div_duration_f64(Duration::from_micros(1)));
     us.ok_or_else(|| "expected a latency with a unit, such as 500us, 20ms or 1s".into())
 }
 
@@ -111,6 +104,13 @@ fn in_toml<'de, D: Deserializer<'de>, T>(
     parse(&text).map(Some).map_err(D::Error::custom)
 }
 
+/// Parses a duration into multiples of `unit`, which is also the unit of a bare number.
+fn time_in(text: &str, unit: Duration) -> Option<f64> {
+    let time = exact_duration(text).map(|it| it.div_duration_f64(unit));
+    let time = time.or_else(|| with_unit(text, &[]));
+    time.filter(|it| *it <= TIME_MAX.div_duration_f64(unit))
+}
+
 /// Parses a finite, non-negative number and multiplies it by its optional unit.
 fn with_unit(text: &str, units: &Units) -> Option<f64> {
     let text = text.trim().to_ascii_lowercase().replace('_', "");
@@ -154,7 +154,7 @@ mod tests {
         for (text, us) in [("500us", 500.0), ("2.5ms", 2_500.0), ("1s", 1e6)] {
             assert_eq!(parse_latency_us(text), Ok(us), "{text}");
         }
-        for wrong in ["20", "0ms", "-1ms", "ms", "5ns"] {
+        for wrong in ["20", "0ms", "-1ms", "ms", "5 parsecs"] {
             assert!(parse_latency_us(wrong).is_err(), "{wrong}");
         }
     }

@@ -357,8 +357,9 @@ mod tests {
 
     #[test]
     fn the_disk_is_found_by_the_process_that_writes_to_it() {
-        let folder = std::env::temp_dir();
-        let file = folder.join(format!("loadgen-watch-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let folder = scratch.path();
+        let file = folder.join("log");
         std::fs::write(&file, "data").unwrap();
         let log = std::fs::File::options().append(true).open(&file).unwrap();
         let mut broker = std::process::Command::new("sleep")
@@ -377,8 +378,7 @@ mod tests {
 
         broker.kill().unwrap();
         broker.wait().unwrap();
-        std::fs::remove_file(&file).unwrap();
-        let has_disk = DiskSample::under(&folder).is_some();
+        let has_disk = DiskSample::under(folder).is_some();
         assert_eq!(watch.finish().0.disk.is_some(), has_disk);
     }
 

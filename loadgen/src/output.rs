@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn the_check_of_a_file_changes_nothing_and_refuses_what_cannot_be_written() {
-        let directory = std::env::temp_dir().join(format!("loadgen-output-{}", std::process::id()));
-        create_directory(&directory).unwrap();
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let directory = scratch.path();
         fs::write(directory.join("old"), "kept").unwrap();
 
         let is_writable = |name| check_writable("--json", Some(&directory.join(name))).is_ok();
@@ -131,6 +131,5 @@ mod tests {
         assert_eq!(writable, [true, true, false, false]);
         assert_eq!(fs::read_to_string(directory.join("old")).unwrap(), "kept");
         assert!(!directory.join("new").exists());
-        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -67,7 +67,7 @@ impl PerfTools {
             .clone()
             .on_cluster(address, connector, &topic)?
             .plan(address, &topic);
-        let mut admin = Admin::connect_as(address, connector).map_err(|it| it.to_string())?;
+        let mut admin = Admin::connect(address, connector).map_err(|it| it.to_string())?;
         admin.create_topics(&plan).map_err(|it| it.to_string())?;
         let java = |class, arguments: String| self.java(class, &arguments, &plan, properties);
         let produced = java("ProducerPerformance", self.producer_arguments());

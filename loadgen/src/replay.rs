@@ -10,7 +10,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::{Deserialize, Serialize};
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
-use thalweg_load::{Length, Observer, Options, Plan, Replay, Workload, run_with};
+use thalweg_load::{Length, Observer, Plan, Replay, Workload, run};
 
 use crate::metrics::MetricsUrl;
 use crate::report::{counted, time};
@@ -50,8 +50,7 @@ impl Primer {
     pub fn run(&self) -> io::Result<()> {
         struct Unobserved;
         impl Observer for Unobserved {}
-        let options = Options::default();
-        let ran = run_with(&self.plan, options, &self.connector, &mut Unobserved);
+        let ran = run(&self.plan, &self.connector, &mut Unobserved);
         ran.map(drop).map_err(io::Error::other)
     }
 }

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use thalweg_client::values::byte_count::parse_bytes;
 use thalweg_load::Outcome;
 
 use crate::broker_spec::{BrokerSpec, RELAXED, THALWEG};
@@ -30,7 +31,6 @@ use crate::scale::BASE_PRESET;
 use crate::settings::{Kind, Settings};
 use crate::sweep::RATES;
 use crate::targets::{BrokerArguments, Target};
-use crate::values::parse_bytes;
 use retention::with_retention;
 
 /// Seconds per configuration when the device is measured before and after each preset.

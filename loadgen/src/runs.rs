@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use thalweg_client::Connector;
-use thalweg_load::{Options, Outcome, Plan, Workload, run_with};
+use thalweg_load::{Outcome, Plan, Workload};
 
 pub use files::{Session, Subject, write, write_with};
 pub use provenance::{machine_and_date, origin};
@@ -131,14 +131,14 @@ impl RunArguments {
             .resolve_load(|probe| {
                 let plan = probe.plan(address, &fresh_topic("probe"));
                 let local = LocalBroker::default();
-                let (report, _) =
-                    measure("probe", &broker, &plan, connector, probe.options(), local)?;
+                let (report, _) = measure("probe", &broker, &plan, connector, local)?;
                 report.produced_rate()
             })?;
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
+        plan.samples_records = self.record_times.is_some();
         self.announce_defaults(&settings);
-        let (mut report, outcome) = self.measure(&name, &broker, &plan, connector, &settings)?;
+        let (mut report, outcome) = self.measure(&name, &broker, &plan, connector)?;
         drop(pinned);
         let machine = self.machine_after(before)?;
         if let Some(machine) = &machine {
@@ -162,7 +162,7 @@ impl RunArguments {
         write_with(&self.output, &session, Subject::Rounds(&comparison))?;
         // The figures of a preset's small size mean nothing, and neither does its rate.
         let tolerance = (!self.smoke).then_some(self.rate_tolerance);
-        report.check(settings.options().batching, tolerance)
+        report.check(plan.batching, tolerance)
     }
 
     /// Runs the plan, and writes the file of `--record-times`.
@@ -172,11 +172,10 @@ impl RunArguments {
         broker: &str,
         plan: &Plan,
         connector: &Connector,
-        settings: &Settings,
     ) -> Result<(Report, Outcome), String> {
-        let (mut options, local) = (settings.options(), self.local_broker());
+        let local = self.local_broker();
         let Some(path) = &self.record_times else {
-            return measure(name, broker, plan, connector, options, local);
+            return measure(name, broker, plan, connector, local);
         };
         if plan.workload != Workload::Both || plan.rate.is_none() || plan.backlog.0 > 0 {
             return Err("--record-times needs --workload both, --rate and no --backlog".to_owned());
@@ -184,8 +183,8 @@ impl RunArguments {
         let failed = |error| format!("--record-times: {}: {error}", path.display());
         let mut file = RecordTimesFile::create(path).map_err(failed)?;
         let mut watch = RunObserver::new(local, None);
-        (options.samples_records, watch.record_times) = (true, Some(&mut file));
-        let measured = measure_with(name, broker, plan, connector, options, watch)?;
+        watch.record_times = Some(&mut file);
+        let measured = measure_with(name, broker, plan, connector, watch)?;
         file.finish().map_err(failed)?;
         Ok(measured)
     }
@@ -212,14 +211,7 @@ impl RunArguments {
                 ..settings.clone()
             };
             let plan = step.plan(address, &fresh_topic(&name));
-            let measured = measure(
-                &name,
-                &broker,
-                &plan,
-                connector,
-                step.options(),
-                self.local_broker(),
-            );
+            let measured = measure(&name, &broker, &plan, connector, self.local_broker());
             let (report, outcome) = measured.inspect_err(|why| failures.push(why.clone()))?;
             reports.push(report.clone());
             outcomes.push(outcome);
@@ -314,11 +306,10 @@ pub fn measure(
     broker: &str,
     plan: &Plan,
     connector: &Connector,
-    options: Options,
     local: LocalBroker,
 ) -> Result<(Report, Outcome), String> {
     let watch = RunObserver::new(local, None);
-    measure_with(name, broker, plan, connector, options, watch)
+    measure_with(name, broker, plan, connector, watch)
 }
 
 /// Runs a plan with the given observer, which may kill brokers.
@@ -327,16 +318,15 @@ pub fn measure_with(
     broker: &str,
     plan: &Plan,
     connector: &Connector,
-    options: Options,
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     watch.plan(plan.length);
     if plan.backlog.0 > 0 {
         watch.omit_space();
     }
-    watch.primer = options.replays.then(|| Primer::of(plan, connector));
+    watch.primer = plan.replays.then(|| Primer::of(plan, connector));
     let outcome =
-        run_with(plan, options, connector, &mut watch).map_err(|error| error.to_string())?;
+        thalweg_load::run(plan, connector, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
         let why = "no record came through in the measured time: measure for longer (--seconds), or \
                    send more";
@@ -355,14 +345,7 @@ pub fn run_preset(
     let name = broker.to_string();
     let run = |settings: &Settings| {
         let plan = settings.plan(broker, &fresh_topic(preset.name));
-        let (report, _) = measure(
-            preset.name,
-            &name,
-            &plan,
-            connector,
-            settings.options(),
-            LocalBroker::default(),
-        )?;
+        let (report, _) = measure(preset.name, &name, &plan, connector, LocalBroker::default())?;
         Ok::<_, String>(report)
     };
     let settings = preset.settings(smoke);

@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn the_generated_files_serve_a_broker_on_loopback_and_its_client() {
-        let directory = std::env::temp_dir().join(format!("loadgen-tls-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let directory = scratch.path().join("tls");
         let files = Certificates::generate(&directory).unwrap();
         let configs = files.broker_configs();
         let lookup = |key: &str| {
@@ -122,7 +123,6 @@ mod tests {
 
         let server = TlsSettings::read(&lookup).and_then(|it| it.server(ClientAuth::None));
         let client = ClientProperties::of_started(Some(&files));
-        fs::remove_dir_all(&directory).unwrap();
 
         assert!(server.unwrap().certificate.covers("127.0.0.1"));
         assert!(client.unwrap().connector.security.tls.is_some());

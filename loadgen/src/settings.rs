@@ -10,13 +10,14 @@ use std::path::Path;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use thalweg_client::admin::durability::Durability;
+use thalweg_client::values::byte_count::parse_bytes;
 use thalweg_load::{WindowScope, Workload};
 
 use crate::numbers::{
     acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,
     parse_seconds, rate_in_toml, seconds_in_toml,
 };
-use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml, parse_bytes};
+use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml};
 
 /// The kind of workload.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
@@ -91,7 +92,7 @@ pub struct Settings {
     /// Compression codec; values are then text, not random bytes
     #[arg(long, value_enum)]
     pub compression: Option<Compression>,
-    /// The size of a full batch, before compression; k and m are binary
+    /// The size of a full batch, before compression; k and MiB are binary, kB and MB decimal
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub batch_bytes: Option<u64>,

@@ -45,7 +45,7 @@ impl SmokeArguments {
                 port: None,
                 cores: None,
                 cache_bytes: None,
-                layout: None,
+                has_port_per_shard: false,
                 is_relaxed: false,
                 skips_validation: false,
                 membership: None,

@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn files_in_subdirectories_count_and_their_holes_do_not() {
-        let data = std::env::temp_dir().join(format!("loadgen-space-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let data = scratch.path().join("data");
         fs::create_dir_all(data.join("partition")).unwrap();
         let mut bytes = vec![0; 1 << 20];
         thalweg_base::random::Random::with_seed(1).fill(&mut bytes);

@@ -43,9 +43,8 @@ pub struct BrokerArguments {
     /// acknowledges from the page cache; `kafka-flushed`, with flush.messages=1, which acknowledges
     /// from the disk as Thalweg does; `thalweg-relaxed`, with Kafka's flush.messages, which
     /// acknowledges before the flush; `thalweg-unvalidated`, which does not validate compressed
-    /// batches; `thalweg-node` and `thalweg-auto`, with that listener.layout,
-    /// which both equal the default; `thalweg-ports`, with listener.layout=ports, a port per
-    /// shard and no connection migration. Or NAME=HOST:PORT for any running Kafka-protocol broker
+    /// batches; `thalweg-ports`, with listener.layout=ports, a port per shard and no connection
+    /// migration. Or NAME=HOST:PORT for any running Kafka-protocol broker
     /// (separate a cluster's addresses by commas): topics named loadgen-* are created
     /// there and deleted after each run. For a local broker, append `,pid=N` to report its CPU,
     /// memory and disk use, `,data=DIR` to wait for an idle disk between runs, and `,metrics=URL`
@@ -224,9 +223,7 @@ impl BrokerArguments {
         let _pinned = pin(self.broker_cpus.as_deref())?;
         match started.kind {
             BrokerKind::Thalweg
-            | BrokerKind::ThalwegNode
             | BrokerKind::ThalwegPorts
-            | BrokerKind::ThalwegAuto
             | BrokerKind::ThalwegUnvalidated
             | BrokerKind::ThalwegRelaxed => self.thalweg(started, self.cores),
             BrokerKind::Kafka => self.kafka(name, false),
@@ -379,12 +376,7 @@ impl BrokerArguments {
                 port: None,
                 cores,
                 cache_bytes: self.cache_bytes.clone(),
-                layout: match variant {
-                    BrokerKind::ThalwegNode => Some("node"),
-                    BrokerKind::ThalwegPorts => Some("ports"),
-                    BrokerKind::ThalwegAuto => Some("auto"),
-                    _ => None,
-                },
+                has_port_per_shard: variant == BrokerKind::ThalwegPorts,
                 is_relaxed: variant == BrokerKind::ThalwegRelaxed,
                 skips_validation: variant == BrokerKind::ThalwegUnvalidated,
                 membership,

@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thalweg_base::ByteCount;
+use thalweg_client::values::byte_count::parse_bytes;
 use thalweg_load::{Keys, RecordSizes};
 use thalweg_wire::batch::Codec;
 
@@ -49,7 +50,7 @@ impl FromStr for Lengths {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = |it: &str| parse_bytes(it).map(ByteCount);
+        let bytes = |it: &str| parse_bytes(it.trim()).map(ByteCount);
         if let Some((least, most)) = text.split_once("..") {
             let (least, most) = (bytes(least)?, bytes(most)?);
             return if least <= most {
@@ -136,26 +137,6 @@ enum NumberOrText {
     Text(String),
 }
 
-/// Parses a byte count with an optional binary suffix k, m or g.
-pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let lower = text.trim().to_ascii_lowercase();
-    let short = lower.trim_end_matches('b').trim_end_matches('i');
-    let (digits, shift) = match short.char_indices().last() {
-        Some((at, 'k')) => (&short[..at], 10),
-        Some((at, 'm')) => (&short[..at], 20),
-        Some((at, 'g')) => (&short[..at], 30),
-        _ => (short, 0),
-    };
-    let number: u64 = digits
-        .trim()
-        .parse()
-        .map_err(|_| format!("{text}: not an amount"))?;
-    number
-        .checked_shl(shift)
-        .filter(|it| it >> shift == number)
-        .ok_or(format!("{text}: too much"))
-}
-
 /// Deserializes a byte count from a number or a string such as "64k".
 pub fn bytes_in_toml<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     match NumberOrText::deserialize(from)? {
@@ -167,14 +148,24 @@ pub fn bytes_in_toml<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::Settings;
 
     #[test]
-    fn byte_counts_use_binary_suffixes_and_invalid_ones_are_rejected() {
-        assert_eq!(parse_bytes("64k"), Ok(65_536));
-        assert_eq!(parse_bytes("1 MiB"), Ok(1 << 20));
-        assert_eq!(parse_bytes("100"), Ok(100));
-        assert!(parse_bytes("a lot").is_err());
-        assert!(parse_bytes("99999999999999999g").is_err());
+    fn a_size_has_the_same_value_as_in_thalweg_both_as_a_flag_and_in_a_file() {
+        #[derive(clap::Parser)]
+        struct Flags {
+            #[command(flatten)]
+            settings: Settings,
+        }
+        for (text, bytes) in [("1MB", 1_000_000), ("1 MiB", 1 << 20), ("64k", 64 << 10)] {
+            let flags: Flags = clap::Parser::parse_from(["loadgen", "--batch-bytes", text]);
+            let file: Settings = toml::from_str(&format!("batch-bytes = '{text}'")).unwrap();
+
+            assert_eq!(parse_bytes(text), Ok(bytes));
+            assert_eq!(flags.settings.batch_bytes, Some(bytes));
+            assert_eq!(file.batch_bytes, Some(bytes));
+            assert_eq!(text.parse(), Ok(Lengths::from(bytes)));
+        }
     }
 
     #[test]

@@ -3,37 +3,28 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-/// A temporary directory, removed on drop.
-struct Scratch(PathBuf);
+use tempfile::TempDir;
 
-impl Scratch {
-    fn new(name: &str) -> Self {
-        let name = format!("loadgen-{name}-{}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        fs::create_dir_all(folder.join("bin")).unwrap();
-        Self(folder)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+/// Returns a temporary directory with an empty `bin`.
+fn scratch() -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("bin")).unwrap();
+    folder
 }
 
 /// Runs loadgen with only `tools` in PATH, asserts that it fails, and returns its standard error.
-fn run_failing(scratch: &Scratch, tools: &[&str], arguments: &[&str]) -> String {
+fn run_failing(scratch: &TempDir, tools: &[&str], arguments: &[&str]) -> String {
     for tool in tools {
         let path = Path::new("/usr/bin").join(tool);
-        symlink(path, scratch.0.join("bin").join(tool)).unwrap();
+        symlink(path, scratch.path().join("bin").join(tool)).unwrap();
     }
     let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
         .args(arguments)
-        .env("PATH", scratch.0.join("bin"))
-        .env("THALWEG_CACHE", scratch.0.join("cache"))
+        .env("PATH", scratch.path().join("bin"))
+        .env("THALWEG_CACHE", scratch.path().join("cache"))
         .output()
         .unwrap();
     assert!(!output.status.success(), "{output:?}");
@@ -63,7 +54,7 @@ fn a_closed_standard_output_is_no_error() {
 
 #[test]
 fn without_maven_it_says_what_to_install() {
-    let scratch = Scratch::new("maven");
+    let scratch = scratch();
 
     let stderr = run_failing(&scratch, &[], &["kafka", "fetch"]);
 
@@ -76,9 +67,9 @@ fn without_maven_it_says_what_to_install() {
 #[test]
 fn without_java_it_says_what_to_install() {
     for tools in [&[][..], &["setpriv"]] {
-        let scratch = Scratch::new("java");
-        fs::create_dir_all(scratch.0.join("cache/kafka-4.4.0/libs")).unwrap();
-        let data = scratch.0.join("data").display().to_string();
+        let scratch = scratch();
+        fs::create_dir_all(scratch.path().join("cache/kafka-4.4.0/libs")).unwrap();
+        let data = scratch.path().join("data").display().to_string();
 
         let stderr = run_failing(&scratch, tools, &["kafka", "start", "--data-dir", &data]);
 
@@ -91,7 +82,7 @@ fn without_java_it_says_what_to_install() {
 
 #[test]
 fn run_rejects_a_preset_that_needs_versus() {
-    let scratch = Scratch::new("preset");
+    let scratch = scratch();
 
     let stderr = run_failing(&scratch, &[], &["run", "--preset", "cores"]);
 
@@ -102,8 +93,12 @@ fn run_rejects_a_preset_that_needs_versus() {
 fn each_command_with_a_broker_reads_its_client_properties() {
     let (_listener, broker) = silent_broker();
     for command in ["run", "smoke", "limits"] {
-        let scratch = Scratch::new("properties");
-        let file = scratch.0.join("missing.properties").display().to_string();
+        let scratch = scratch();
+        let file = scratch
+            .path()
+            .join("missing.properties")
+            .display()
+            .to_string();
 
         let arguments = [command, "--broker", &broker, "--command-config", &file];
         let stderr = run_failing(&scratch, &[], &arguments);
@@ -116,8 +111,8 @@ fn each_command_with_a_broker_reads_its_client_properties() {
 fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
     let (_listener, broker) = silent_broker();
     for flag in ["--json", "--html", "--hgrm", "--plot"] {
-        let scratch = Scratch::new("output");
-        let file = scratch.0.join("missing/run").display().to_string();
+        let scratch = scratch();
+        let file = scratch.path().join("missing/run").display().to_string();
 
         let stderr = run_failing(&scratch, &[], &["run", "--broker", &broker, flag, &file]);
 
@@ -130,7 +125,7 @@ fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
 
 #[test]
 fn the_probe_for_a_load_runs_on_the_cores_of_the_run() {
-    let scratch = Scratch::new("pin");
+    let scratch = scratch();
     let run = ["run", "--load", "0.5", "--pin", "5000"];
     let unreachable = ["--broker", "127.0.0.1:1"];
 
@@ -172,7 +167,7 @@ fn a_comparison_with_unavailable_brokers_is_rejected_before_any_is_started() {
             "--kill-every needs --nodes 3 or more",
         ),
     ] {
-        let scratch = Scratch::new("versus");
+        let scratch = scratch();
         let command = ["versus", "--preset", "two-million"];
 
         let stderr = run_failing(&scratch, &[], &[&command[..], arguments].concat());
@@ -183,7 +178,7 @@ fn a_comparison_with_unavailable_brokers_is_rejected_before_any_is_started() {
 
 #[test]
 fn the_page_of_results_has_no_column_for_others_and_only_presets_of_its_own() {
-    let scratch = Scratch::new("results");
+    let scratch = scratch();
     let arguments = ["results", "--against", "other=127.0.0.1:1"];
 
     let stderr = run_failing(&scratch, &[], &arguments);
@@ -205,7 +200,7 @@ fn the_flags_of_kafkas_tool_get_their_equivalents_as_tips() {
         ("--throughput", "'--rate'", "--output"),
         ("--record-size=100", "'--record-bytes'", "--records"),
     ] {
-        let stderr = run_failing(&Scratch::new("tips"), &[], &["run", theirs]);
+        let stderr = run_failing(&scratch(), &[], &["run", theirs]);
 
         assert!(stderr.contains(ours) && !stderr.contains(wrong), "{stderr}");
     }
@@ -230,7 +225,7 @@ fn settings_that_cannot_work_are_refused_before_the_run() {
     ] {
         let arguments = Vec::from_iter(line.split(' ').chain(["--broker", &broker]));
 
-        let stderr = run_failing(&Scratch::new("settings"), &[], &arguments);
+        let stderr = run_failing(&scratch(), &[], &arguments);
 
         assert!(stderr.contains(why), "{line}: {stderr}");
     }

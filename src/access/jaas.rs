@@ -118,6 +118,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
+        // A variable or a config provider passes a file on with its byte-order mark.
         let letters = text.trim_start_matches('\u{feff}').chars().peekable();
         Self { letters, line: 1 }
     }

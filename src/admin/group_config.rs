@@ -1,5 +1,6 @@
 //! Per-group configs: validation, effective values and DescribeConfigs entries.
 
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use thalweg_base::Quoted;
 use thalweg_base::limits::CONFIG_VALUE_BYTES_MAX;
 use thalweg_log::Overrides;
@@ -193,50 +194,35 @@ impl ShareOffsetReset {
             "latest" => Some(Self::Latest),
             _ => value
                 .strip_prefix("by_duration:")
-                .and_then(duration_ms)
+                .and_then(parse_age)
+                .and_then(|age| age.as_millis().try_into().ok())
                 .map(Self::Ago),
         }
     }
 }
 
-/// Parses an ISO 8601 duration such as `P1DT2H3M4.5S` into milliseconds, like Java's
-/// `Duration.parse`. At least one part is required. Returns `None` if it is invalid or negative.
-fn duration_ms(text: &str) -> Option<i64> {
-    let text = text.to_ascii_uppercase();
-    let text = text.strip_prefix('P')?;
-    let (days, times) = match text.split_once('T') {
-        Some((_, "")) => return None,
-        Some((days, times)) => (days, times),
-        None => (text, ""),
-    };
-    let mut total = 0_i64;
-    let mut add = |text: &mut &str, unit: char, ms: i64| {
-        let Some((number, rest)) = text.split_once(unit) else {
-            return Some(());
-        };
-        *text = rest;
-        let (whole, part) = match number.split_once('.') {
-            Some((whole, part)) if unit == 'S' => (whole, part),
-            Some(_) => return None,
-            None => (number, ""),
-        };
-        let is_plain = part.bytes().all(|byte| byte.is_ascii_digit()) && part.len() <= 9;
-        let thousandths: i64 = format!("{part:0<3}").get(..3)?.parse().ok()?;
-        let whole: i64 = whole.parse().ok()?;
-        let sign = if number.starts_with('-') { -1 } else { 1 };
-        total = total.checked_add(whole.checked_mul(ms)?)?;
-        total = total.checked_add(sign * thousandths)?;
-        is_plain.then_some(())
-    };
-    let (mut days, mut times) = (days, times);
-    if days.is_empty() && times.is_empty() {
-        return None;
+/// Parses an ISO 8601 duration such as `P1DT2H3M4.5S`. Returns `None` if it is invalid or negative.
+///
+/// Kafka's `Duration.parse` allows a sign on each part, and stored configs may have one. ISO 8601
+/// does not, so jiff gets the parts one by one.
+fn parse_age(text: &str) -> Option<SignedDuration> {
+    let text = text.to_ascii_uppercase().replace(".S", "S");
+    let text = text
+        .strip_prefix('P')
+        .filter(|it| it.ends_with(['D', 'H', 'M', 'S']))?;
+    let (days, times) = text.split_once('T').unwrap_or((text, ""));
+    let days = days.split_inclusive('D').map(|it| ("P", it));
+    let times = times.split_inclusive(['H', 'M', 'S']).map(|it| ("PT", it));
+    let (mut units, mut age) = ("DHMS".chars(), SignedDuration::ZERO);
+    for (designator, part) in days.chain(times) {
+        let (sign, part) = part.split_at(part.starts_with(['+', '-']).into());
+        let (unit, number) = units.find_map(|it| Some((it, part.strip_suffix(it)?)))?;
+        let is_allowed = |it: char| it.is_ascii_digit() || (it == '.' && unit == 'S');
+        let span = format!("{sign}{designator}{part}").parse::<Span>().ok();
+        let span = span.filter(|_| number.chars().all(is_allowed))?;
+        age += span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     }
-    add(&mut days, 'D', 86_400_000)?;
-    add(&mut times, 'H', 3_600_000)?;
-    add(&mut times, 'M', 60_000)?;
-    add(&mut times, 'S', 1_000)?;
-    (days.is_empty() && times.is_empty() && total >= 0).then_some(total)
+    (!age.is_negative()).then_some(age)
 }
 
 #[cfg(test)]
@@ -352,6 +338,14 @@ mod tests {
             ("pt0.001s", Some(1)),
             ("P2D", Some(172_800_000)),
             ("PT1H-1M", Some(3_540_000)),
+            ("P+1DT-1.S", Some(86_399_000)),
+            ("PT1M-0.5S", Some(59_500)),
+            ("PT0.0019S", Some(1)),
+            ("PT9999999999S", Some(9_999_999_999_000)),
+            ("P1W", None),
+            ("P1M", None),
+            ("PT1D", None),
+            ("PT1H1H", None),
             ("-PT1H", None),
             ("PT-1H", None),
             ("P", None),
@@ -364,12 +358,9 @@ mod tests {
             ("1H", None),
             ("PT99999999999999999H", None),
         ] {
-            assert_eq!(duration_ms(text), ms, "{text}");
+            let read = ShareOffsetReset::read(&format!("by_duration:{text}"));
+            assert_eq!(read, ms.map(ShareOffsetReset::Ago), "{text}");
         }
-        assert_eq!(
-            ShareOffsetReset::read("by_duration:PT1S"),
-            Some(ShareOffsetReset::Ago(1_000))
-        );
         assert_eq!(ShareOffsetReset::read("by_duration:"), None);
         assert_eq!(ShareOffsetReset::read("Latest"), None);
     }

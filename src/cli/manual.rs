@@ -45,13 +45,13 @@ mod tests {
 
     #[test]
     fn every_command_has_a_page_with_its_flags() {
-        let directory = std::env::temp_dir().join(format!("thalweg-manual-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let directory = scratch.path().join("man");
 
         write_pages(Arguments::command(), &directory).expect("the pages are written");
 
         let page = std::fs::read_to_string(directory.join("thalweg-serve.1")).expect("a page");
         assert!(page.contains("data\\-dir"), "{page}");
         assert!(directory.join("thalweg-topic-create.1").is_file());
-        std::fs::remove_dir_all(&directory).expect("ours");
     }
 }

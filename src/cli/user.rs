@@ -12,6 +12,7 @@ use serde_json::json;
 use super::arguments::{Broker, Output};
 use super::table::Table;
 use super::{Failure, hint, paths, print_line};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use thalweg_access::Secret;
 use thalweg_access::jaas::has_placeholder;
 use thalweg_access::sasl::{ITERATIONS, Mechanism, ScramMechanism};
@@ -170,8 +171,9 @@ fn prompt() -> io::Result<String> {
 
 fn first_line(from: impl Read) -> io::Result<String> {
     let mut line = String::new();
-    BufReader::new(from.take(2 * PASSWORD_BYTES_MAX as u64)).read_line(&mut line)?;
-    let line = line.trim_start_matches('\u{feff}');
+    let mut decoder = DecodeReaderBytesBuilder::new();
+    let text = decoder.utf8_passthru(true).strip_bom(true).build(from);
+    BufReader::new(text.take(2 * PASSWORD_BYTES_MAX as u64)).read_line(&mut line)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -185,4 +187,23 @@ fn parse_mechanism(text: &str) -> Result<ScramMechanism, String> {
 fn parse_iterations(text: &str) -> Result<u32, String> {
     let count = text.parse().ok().filter(|it| ITERATIONS.contains(it));
     count.ok_or_else(|| format!("expected {} to {}", ITERATIONS.start(), ITERATIONS.end()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_the_same_however_its_file_was_saved() {
+        for file in [
+            &b"p\xc3\xa4"[..],
+            b"\xef\xbb\xbfp\xc3\xa4\r\nmore",
+            b"p\xc3\xa4\r",
+            b"\xff\xfep\0\xe4\0\r\0\n\0",
+        ] {
+            assert_eq!(first_line(file).expect("text"), "pä", "{file:?}");
+        }
+        let refusal = first_line(&b"p\xe4\n"[..]).expect_err("Latin-1");
+        assert!(refusal.to_string().contains("UTF-8"), "{refusal}");
+    }
 }

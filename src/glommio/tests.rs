@@ -39,7 +39,7 @@ fn conforms_with(faults: &str) -> bool {
     let scratch = Scratch::new();
     let mut command = Command::new(std::env::current_exe().expect("known"));
     command.args(["--exact", "the_driver_conforms"]);
-    command.env("TMPDIR", &scratch.0);
+    command.env("TMPDIR", scratch.path());
     let output = command.env("THALWEG_FAULTS", faults).output();
     let output = output.expect("it runs");
     assert!(String::from_utf8_lossy(&output.stdout).contains("running 1 test"));
@@ -161,9 +161,9 @@ fn io_completes_while_the_event_loop_is_always_busy() {
 #[test]
 fn only_a_durable_write_uses_a_descriptor_with_o_dsync() {
     let scratch = Scratch::new();
-    let file = create_direct(&scratch.0.join("file"));
+    let file = create_direct(&scratch.path().join("file"));
     let both = libc::O_DIRECT | libc::O_DSYNC;
-    let has_both = || (flags_of_descriptors(&scratch.0).iter()).any(|it| it & both == both);
+    let has_both = || (flags_of_descriptors(scratch.path()).iter()).any(|it| it & both == both);
 
     on_executor(None, async |executor| {
         write_page(executor, &file, 1, false).await;
@@ -176,7 +176,7 @@ fn only_a_durable_write_uses_a_descriptor_with_o_dsync() {
 #[test]
 fn a_write_succeeds_if_the_first_file_begins_with_a_hole() {
     let scratch = Scratch::new();
-    let file = create_direct(&scratch.0.join("file"));
+    let file = create_direct(&scratch.path().join("file"));
     file.set_len(PAGE as u64).expect("a hole");
 
     on_executor(None, async |executor| {
@@ -188,9 +188,9 @@ fn a_write_succeeds_if_the_first_file_begins_with_a_hole() {
 #[test]
 fn beside_direct_files_the_write_buffer_takes_unaligned_writes_beyond_its_end() {
     let scratch = Scratch::new();
-    let path = scratch.0.join("write-buffer");
+    let path = scratch.path().join("write-buffer");
     let buffered = File::create(&path).expect("a file");
-    let direct = create_direct(&scratch.0.join("file"));
+    let direct = create_direct(&scratch.path().join("file"));
 
     on_executor(None, async |executor| {
         write_page(executor, &direct, 1, true).await;
@@ -203,10 +203,10 @@ fn beside_direct_files_the_write_buffer_takes_unaligned_writes_beyond_its_end() 
 #[test]
 fn files_that_reuse_a_descriptor_get_their_own_bytes_and_few_stay_open() {
     let scratch = Scratch::new();
-    let path_of = |number: u8| scratch.0.join(number.to_string());
+    let path_of = |number: u8| scratch.path().join(number.to_string());
 
     on_executor(None, async |executor| {
-        let reused = create_direct(&scratch.0.join("first"));
+        let reused = create_direct(&scratch.path().join("first"));
         for number in 0..20 {
             let file = create_direct(&path_of(number));
             // SAFETY: both descriptors are open, and `reused` keeps its number.
@@ -214,10 +214,10 @@ fn files_that_reuse_a_descriptor_get_their_own_bytes_and_few_stay_open() {
             write_page(executor, &reused, number, true).await;
         }
         drop(reused);
-        assert_eq!(flags_of_descriptors(&scratch.0).len(), FILES_MAX);
+        assert_eq!(flags_of_descriptors(scratch.path()).len(), FILES_MAX);
     });
 
-    assert!(flags_of_descriptors(&scratch.0).is_empty());
+    assert!(flags_of_descriptors(scratch.path()).is_empty());
     for number in 0..20 {
         assert_eq!(fs::read(path_of(number)).expect("a file"), [number; PAGE]);
     }

@@ -55,11 +55,11 @@ pub struct Admin {
 
 impl Admin {
     /// Connects with the TLS settings and the login of `connector`.
-    pub fn connect_as(address: SocketAddr, connector: &Connector) -> Result<Self, LoadError> {
+    pub fn connect(address: SocketAddr, connector: &Connector) -> Result<Self, LoadError> {
         Self::open(address, connector, REQUEST_TIMEOUT)
     }
 
-    /// Connects like `connect_as`, with `timeout` for the connection and for each response.
+    /// Connects like `connect`, with `timeout` for the connection and for each response.
     pub fn open(
         address: SocketAddr,
         connector: &Connector,

@@ -207,7 +207,7 @@ impl<'a> Consumer<'a> {
     /// Divides the partitions among the requests of a new connection.
     fn plan_requests(&mut self) {
         let count = self.sink.cursors.len();
-        let is_like_java = self.job.options.batching == Batching::Java && self.window == 1;
+        let is_like_java = self.job.plan.batching == Batching::Java && self.window == 1;
         let has_session = !self.to_the_end && (is_like_java || count > REQUEST_PARTITIONS_MAX);
         let share = if has_session {
             count

@@ -48,7 +48,7 @@ impl Brokers {
     /// handshake is given up, so that another can be tried.
     fn admin(&self, plan: &Plan, address: SocketAddr) -> Result<Admin, LoadError> {
         if !plan.is_replicated() {
-            return Admin::connect_as(address, &self.connector);
+            return Admin::connect(address, &self.connector);
         }
         let mut admin = Admin::open(address, &self.connector, HANDSHAKE_TIMEOUT)?;
         admin.connection.set_timeout(REQUEST_TIMEOUT)?;

@@ -8,10 +8,9 @@
 //! Always: every record carries its producer and its position in the stream; acknowledged records
 //! are read back and compared, and a run that lost records reports no throughput.
 //!
-//! Start reading at `plan::Plan`, then `run::run_with`.
+//! Start reading at `plan::Plan`, then `run::run`.
 
 mod error;
-mod options;
 pub mod plan;
 
 mod ledger;
@@ -45,7 +44,6 @@ mod groups;
 mod member;
 mod producer;
 mod rate;
-mod released;
 mod replay;
 mod sender;
 mod sink;
@@ -61,10 +59,8 @@ pub use groups::GroupOutcome;
 pub use guarantees::{Durability, Guarantees};
 pub use ledger::Verdict;
 pub use measure::{Latencies, RecordTimes, Side};
-pub use options::{Batching, Options};
-pub use plan::{Length, Plan, Workload};
+pub use plan::{Batching, Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
-pub use released::{run, run_as, run_with_scope};
 pub use replay::Replay;
-pub use run::{Observer, Outcome, Tick, run_with};
+pub use run::{Observer, Outcome, Tick, run};
 pub use window::WindowScope;

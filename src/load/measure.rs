@@ -27,7 +27,6 @@ const RECORDS_PER_SAMPLE: usize = 16;
 
 /// When a record was due at its producer, and when its consumer received it.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct RecordTimes {
     pub due: Instant,
     pub received: Instant,

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::LoadError;
 use super::follow::IN_FLIGHT_MAX;
 use super::records::{Keys, RecordSizes, SIZES_MAX};
 use super::stamp::STAMP_BYTES;
+use super::{LoadError, WindowScope};
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
 
@@ -48,6 +48,22 @@ pub enum Length {
     Records(u64),
 }
 
+/// How producers form batches and requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Batching {
+    /// As Apache's Java producer: each partition's batch grows until it is sent. Once any batch is
+    /// full or has lingered, a request takes one of each partition of that leader, up to
+    /// `Plan::request_batches`. Tailing consumers use fetch sessions.
+    Java,
+    /// As librdkafka: batches grow likewise, but a request has only one, which is full or has
+    /// lingered. Tailing consumers list up to 512 partitions in every fetch.
+    Librdkafka,
+    /// All batches have one size. At a fixed rate, it is what is due within the linger. A broker
+    /// that responds slowly gets no larger batches, so it is overloaded sooner than by real
+    /// clients.
+    Fixed,
+}
+
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub address: SocketAddr,
@@ -69,6 +85,7 @@ pub struct Plan {
     pub batch_bytes: ByteCount,
     /// The codec. With one, values are text instead of random bytes.
     pub compression: Codec,
+    pub batching: Batching,
     /// The time after which an open loop sends a batch that is not full.
     pub linger: Duration,
     /// The maximum number of batches per Produce request, each for a different partition.
@@ -77,6 +94,8 @@ pub struct Plan {
     pub producers: u32,
     /// The maximum number of in-flight requests per producer or consumer.
     pub in_flight: u32,
+    /// What a producer's `in_flight` applies to.
+    pub scope: WindowScope,
     /// Kafka's `acks`: 1 or -1. Zero is not supported, since nothing could be verified or timed.
     pub acks: i16,
     /// Whether producers are idempotent, as the Java producer is by default.
@@ -110,6 +129,13 @@ pub struct Plan {
     /// The duration of the baseline phase after the warm-up, which measures producers without
     /// consumers.
     pub lead: Duration,
+    /// Whether the run ends with two cold reads of what it has produced: of one partition, and then
+    /// of all. See `Observer::before_replay`.
+    pub replays: bool,
+    /// Whether tailing consumers report every 16th record: see `Observer::records_sampled`.
+    pub samples_records: bool,
+    /// The records of all producers after which a measurement ends before its time.
+    pub records_max: Option<u64>,
     pub seed: u64,
     pub keep_topic: bool,
 }
@@ -129,10 +155,12 @@ impl Plan {
             keys: Keys::None,
             batch_bytes: ByteCount::kib(64),
             compression: Codec::None,
+            batching: Batching::Java,
             linger: LINGER,
             request_batches: 6,
             producers: 1,
             in_flight: 5,
+            scope: WindowScope::Leader,
             acks: 1,
             idempotent: false,
             consumers: 0,
@@ -149,6 +177,9 @@ impl Plan {
             fill: ByteCount::mib(256),
             backlog: ByteCount(0),
             lead: Duration::ZERO,
+            replays: false,
+            samples_records: false,
+            records_max: None,
             seed: 1,
             keep_topic: false,
         }

@@ -176,40 +176,24 @@ mod tests {
 
     use super::*;
 
-    /// A temporary directory that is removed on drop.
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Self {
-            let directory =
-                std::env::temp_dir().join(format!("load-{name}-{}", std::process::id()));
-            fs::create_dir_all(&directory).unwrap();
-            Self(fs::canonicalize(directory).unwrap())
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     #[test]
     fn writes_and_flushes_are_counted_on_the_underlying_disk() {
-        let scratch = Scratch::new("disk");
-        let Some(before) = DiskSample::under(&scratch.0) else {
+        let scratch = tempfile::tempdir().unwrap();
+        let Some(before) = DiskSample::under(scratch.path()) else {
             // In-memory and overlay file systems have no disk.
-            let major = (fs::metadata(&scratch.0).unwrap().dev() >> 8) & 0xfff;
+            let major = (fs::metadata(scratch.path()).unwrap().dev() >> 8) & 0xfff;
             return assert_eq!(major, 0, "a disk that is not found");
         };
 
-        let mut file = fs::File::create(scratch.0.join("data")).unwrap();
+        let mut file = fs::File::create(scratch.path().join("data")).unwrap();
         file.write_all(&[7; 1 << 20]).unwrap();
         file.sync_all().unwrap();
 
-        let after = DiskSample::under(&scratch.0).unwrap();
+        let after = DiskSample::under(scratch.path()).unwrap();
         assert!(after.written_bytes >= before.written_bytes + (1 << 20));
-        let cache = sysfs_disk(&scratch.0).unwrap().join("queue/write_cache");
+        let cache = sysfs_disk(scratch.path())
+            .unwrap()
+            .join("queue/write_cache");
         if fs::read_to_string(cache).is_ok_and(|it| it == "write back\n") {
             assert!(after.flushes > before.flushes, "{before:?} {after:?}");
         }
@@ -217,9 +201,10 @@ mod tests {
 
     #[test]
     fn a_process_keeps_its_data_where_its_largest_written_file_is() {
-        let scratch = Scratch::new("data-folder");
-        let (small, large) = (scratch.0.join("small"), scratch.0.join("large/data"));
-        fs::create_dir(scratch.0.join("large")).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let root = fs::canonicalize(&scratch).unwrap();
+        let (small, large) = (root.join("small"), root.join("large/data"));
+        fs::create_dir(scratch.path().join("large")).unwrap();
         fs::write(&small, "1").unwrap();
         fs::write(&large, "two").unwrap();
         let append = |file: &Path| fs::File::options().append(true).open(file).unwrap();

@@ -20,7 +20,6 @@ const ONE_CONSUMER: Readers = Readers {
 
 /// One read from the log start to the log end.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Replay {
     pub partitions: u32,
     pub records: u64,

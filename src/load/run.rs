@@ -24,7 +24,7 @@ use super::replay::{Replay, replay};
 use super::route::{Partitioner, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT};
 use super::verify::{Readers, verify};
-use super::{Batching, Length, LoadError, Options, Plan, WindowScope, Workload};
+use super::{Batching, Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
 use thalweg_client::{Connection, Connector, Stream};
 use thalweg_wire::ErrorCode;
@@ -55,10 +55,10 @@ pub trait Observer {
     /// are the producers', unless the run only consumes. A second without responses is skipped.
     fn second_measured(&mut self, _at: Duration, _latencies: &Latencies) {}
     /// Receives the times of the records that were sampled since the last call, with
-    /// `Options::samples_records`.
+    /// `Plan::samples_records`.
     fn records_sampled(&mut self, _records: &[RecordTimes]) {}
     fn measuring_ends(&mut self) {}
-    /// Empties the broker's caches before each read of `Options::replays`. The broker may be
+    /// Empties the broker's caches before each read of `Plan::replays`. The broker may be
     /// restarted at its address.
     ///
     /// # Errors
@@ -155,15 +155,14 @@ impl Outcome {
 
 /// Runs `plan` with the TLS settings and the login of `connector`, and verifies the records. An
 /// error means that the run produced no outcome.
-pub fn run_with(
+pub fn run(
     plan: &Plan,
-    options: Options,
     connector: &Connector,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     plan.check()?;
     let spread = plan.keys.spread(plan.partitions);
-    let mut admin = Admin::connect_as(plan.address, connector)?;
+    let mut admin = Admin::connect(plan.address, connector)?;
     let encoding = Encoding::of(&admin.connection)?;
     admin.check_topics(plan)?;
     observer.stage("creating the topic");
@@ -178,7 +177,7 @@ pub fn run_with(
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
         let guarantees = Some(admin.guarantees(plan)?);
-        let outcome = run_workload(plan, options, spread.as_ref(), &route, encoding, observer)?;
+        let outcome = run_workload(plan, spread.as_ref(), &route, encoding, observer)?;
         Ok(Outcome {
             made_in,
             described_in,
@@ -209,15 +208,14 @@ pub fn run_with(
 /// Runs the workload on existing topics.
 fn run_workload(
     plan: &Plan,
-    options: Options,
     spread: Option<&KeySpread>,
     route: &Route,
     encoding: Encoding,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    let records_max = match options.batching {
+    let records_max = match plan.batching {
         Batching::Java | Batching::Librdkafka => u32::MAX,
-        Batching::Fixed if options.scope.is_sticky(plan) => plan.batch_records_max(1),
+        Batching::Fixed if plan.scope.is_sticky(plan) => plan.batch_records_max(1),
         Batching::Fixed => plan.batch_records_max(route.leaders.len()),
     };
     let batches = &BatchPool::new(plan, spread, records_max);
@@ -228,7 +226,7 @@ fn run_workload(
         .collect::<Result<_, _>>()?;
 
     let mut shared = Shared::new();
-    shared.consumed.samples_records = options.samples_records;
+    shared.consumed.samples_records = plan.samples_records;
     let job = Job {
         plan,
         batches,
@@ -236,7 +234,6 @@ fn run_workload(
         shared: &shared,
         encoding,
         partitioner: &partitioner(plan, spread, route),
-        options,
         rate: plan.rate,
         quota: None,
     };
@@ -321,7 +318,7 @@ fn live(
 fn quota(job: &Job<'_>) -> Option<u64> {
     let records = match job.plan.length {
         Length::Records(records) => records,
-        Length::Time(_) => job.options.records_max?,
+        Length::Time(_) => job.plan.records_max?,
     };
     let each = match job.plan.workload {
         Workload::EndToEnd => records,
@@ -329,7 +326,7 @@ fn quota(job: &Job<'_>) -> Option<u64> {
             records.div_ceil(job.plan.producers.into())
         }
     };
-    Some(match job.options.batching {
+    Some(match job.plan.batching {
         Batching::Fixed => each.next_multiple_of(job.batches.records.into()),
         Batching::Java | Batching::Librdkafka => each,
     })
@@ -384,12 +381,13 @@ fn fill(
     let records = batches * u64::from(job.batches.records);
     let filling = Shared::new();
     filling.enter(Phase::Measure);
+    let plan = Plan {
+        scope: WindowScope::Leader,
+        ..job.plan.clone()
+    };
     let fill = Job {
+        plan: &plan,
         shared: &filling,
-        options: Options {
-            scope: WindowScope::Leader,
-            ..job.options
-        },
         rate: None,
         quota: Some(records.div_ceil(producers.len() as u64)),
         ..*job
@@ -479,7 +477,7 @@ fn read_back(
         Err(error) if outcome.failure.is_some() => outcome.not_read_back = Some(error.to_string()),
         Err(error) => return Err(error),
     }
-    if job.options.replays && outcome.holds() {
+    if job.plan.replays && outcome.holds() {
         let wrongs = replay(job, ledger, cursors, observer)?;
         outcome.verdict.add_wrongs(wrongs);
     }

@@ -12,7 +12,7 @@ use super::encoding::Encoding;
 use super::frame::CLIENT_ID;
 use super::measure::Shared;
 use super::route::{Partitioner, Route};
-use super::{Batching, LoadError, Options, Plan};
+use super::{Batching, LoadError, Plan};
 use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
 use thalweg_client::{Connection, ConnectionConfig, Stream};
 
@@ -30,7 +30,6 @@ pub struct Job<'a> {
     pub shared: &'a Shared,
     /// The Produce and Fetch encoding that the broker supports.
     pub encoding: Encoding,
-    pub options: Options,
     /// The rate of an open loop. `None` also while such a run fills a backlog or reads back.
     pub rate: Option<u64>,
     /// The records that each producer sends during measurement, if their number is fixed.
@@ -41,7 +40,7 @@ impl Job<'_> {
     /// Returns the maximum number of batches in a request.
     pub fn request_batches(&self) -> u32 {
         let wanted = self.plan.request_batches;
-        match self.options.batching {
+        match self.plan.batching {
             Batching::Librdkafka => 1,
             // A backlog is filled with full batches, of which a request holds fewer.
             Batching::Java if self.rate != self.plan.rate => {

@@ -5,7 +5,6 @@ use super::{Keys, Plan};
 /// The scope of a producer's in-flight limit. Per-leader limits would load a broker with an id per
 /// shard (`listener.layout=ports`) differently from a broker with one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WindowScope {
     /// A producer has `Plan::in_flight` requests in flight to each leader. Fixed batches have the
     /// size at which a request for each leader fills within the linger.

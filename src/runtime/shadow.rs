@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn a_shadow_shows_what_was_written_to_it_and_leaves_the_file_as_it_was() {
-        let path = std::env::temp_dir().join(format!("thalweg-shadow-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path();
         let name = path.join("00000001.journal");
         std::fs::write(&name, [unit(1), unit(2)].concat()).expect("a file");
-        let below = FileDirectory::open(&path, BlockPool::default(), true).expect("there");
+        let below = FileDirectory::open(path, BlockPool::default(), true).expect("there");
         let mut shadow = Shadow::over(below, BlockPool::default());
 
         shadow
@@ -194,7 +194,6 @@ mod tests {
         assert_eq!(bytes_at(&mut shadow, 0), unit(0));
         let left = std::fs::read(&name).expect("still there");
         assert_eq!(left, [unit(1), unit(2)].concat());
-        assert_eq!(std::fs::read_dir(&path).expect("there").count(), 1);
-        std::fs::remove_dir_all(&path).expect("ours");
+        assert_eq!(std::fs::read_dir(path).expect("there").count(), 1);
     }
 }

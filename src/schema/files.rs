@@ -16,6 +16,7 @@ pub fn parse(files: &[String]) -> Result<Schema, String> {
     if files.iter().any(|it| it.contains('\0')) {
         return Err("a file is binary or UTF-16; save it as UTF-8 text".to_owned());
     }
+    // The HTTP API gets the files as strings, which a script may have read with their marks.
     let without_mark = |it: &String| it.trim_start_matches('\u{feff}').to_owned();
     let files = Vec::from_iter(files.iter().map(without_mark));
     let plain = Vec::from_iter(files.iter().map(|it| without_comments(it)));

@@ -4,7 +4,6 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -100,15 +99,10 @@ fn refusal(code: &str) -> String {
     format!("<Error><Code>{code}</Code><Message>signed with {SECRET}</Message></Error>")
 }
 
-fn scratch(name: &str) -> PathBuf {
-    let path = std::env::temp_dir().join(format!("thalweg-store-{}-{name}", std::process::id()));
-    std::fs::create_dir_all(&path).expect("a directory");
-    path
-}
-
 #[test]
 fn a_directory_stores_reads_lists_and_deletes_without_leaving_folders() {
-    let root = scratch("directory");
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let root = scratch.path();
     let store = start(&config(&format!("file://{}", root.display()), &[], &[]));
     let objects = [("t/1/a", "0123456789"), ("t/1/b", ""), ("t/10/c", "x")];
     let bytes = |text: &'static str| Ok(StoreOutput::Bytes(Bytes::from(text)));
@@ -131,7 +125,7 @@ fn a_directory_stores_reads_lists_and_deletes_without_leaving_folders() {
     for key in ["t/1/a", "t/1/a", "t/1/b", "t/10/c"] {
         assert_eq!(delete(&store, key), Ok(StoreOutput::Done));
     }
-    std::fs::remove_dir(&root).expect("it exists, and is empty");
+    std::fs::remove_dir(root).expect("it exists, and is empty");
     for result in [get(&store, "t/1/a", 0..1), put(&store, "t/1/a", "x")] {
         assert!(message(result).starts_with("cannot open the store's directory: No such"));
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 use thalweg_base::ByteCount;
 use thalweg_cli::command_config;
 use thalweg_client::{ClientError, Connection, ConnectionConfig, Connector};
-use thalweg_load::{Length, Plan, WindowScope, Workload};
+use thalweg_load::{Batching, Length, Plan, Workload};
 use thalweg_runtime::probe::free_ports;
 use thalweg_tls::authority::Authority;
 use thalweg_tls::rustls::SignatureScheme;
@@ -292,12 +292,12 @@ fn commands_and_every_workload_outlive_their_first_session() {
             request_batches: 1,
             consumers: 1,
             batch_bytes: ByteCount::kib(1),
+            batching: Batching::Fixed,
             warm_up: Duration::ZERO,
             length: Length::Time(Duration::from_secs(3)),
             ..Plan::new(address, topic)
         };
-        let outcome = thalweg_load::run_as(&plan, WindowScope::Leader, &connector, &mut NoObserver)
-            .expect("a run");
+        let outcome = thalweg_load::run(&plan, &connector, &mut NoObserver).expect("a run");
         assert!(outcome.holds(), "{topic}: {:?}", outcome.failure);
         assert!(outcome.produced.records > 0, "{topic}");
     };

@@ -79,7 +79,7 @@ load_with_kills() {
     local folder=$SCRATCH/$1
     mkdir "$folder" && "$TARGET/tests/loadgen" versus "${@:2}" --nodes 3 \
         --kill-every 2 --restart-after 1 --seconds 6 --repeats 1 --no-limits --cache-bytes 64MiB \
-        --against thalweg-node --thalweg-bin "$TARGET/tests/thalweg" --data-dir "$folder" \
+        --against second=thalweg --thalweg-bin "$TARGET/tests/thalweg" --data-dir "$folder" \
         >"$folder.log" 2>&1
     local status=$?
     cat "$folder.log"

@@ -6,6 +6,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use tempfile::TempDir;
+
 /// The default Kafka version.
 pub const KAFKA_VERSION: &str = "4.4.0";
 
@@ -49,11 +51,10 @@ fn cache_directory() -> Result<PathBuf, String> {
 /// Downloads into a temporary directory and renames it, so that partial or concurrent downloads are
 /// never used.
 fn fetch(artifact: &str, version: &str, home: &Path, libs: &Path) -> Result<(), String> {
-    let scratch = home.join(format!("fetching-{}", std::process::id()));
-    fs::create_dir_all(&scratch).map_err(|e| format!("{}: {e}", scratch.display()))?;
-    let fetched = fetch_by(artifact, version, &scratch, libs);
-    let _ = fs::remove_dir_all(&scratch);
-    fetched
+    let scratch =
+        fs::create_dir_all(home).and_then(|()| TempDir::with_prefix_in("fetching-", home));
+    let scratch = scratch.map_err(|e| format!("{}: {e}", home.display()))?;
+    fetch_by(artifact, version, scratch.path(), libs)
 }
 
 fn fetch_by(artifact: &str, version: &str, scratch: &Path, libs: &Path) -> Result<(), String> {

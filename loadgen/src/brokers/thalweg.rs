@@ -23,8 +23,8 @@ pub struct Thalweg {
     pub port: Option<u16>,
     pub cores: Option<usize>,
     pub cache_bytes: Option<String>,
-    /// The `listener-layout`, or `None` for the broker's default.
-    pub layout: Option<&'static str>,
+    /// Whether it runs with `--listener-layout ports`.
+    pub has_port_per_shard: bool,
     /// Whether topics acknowledge before the flush by default.
     pub is_relaxed: bool,
     /// Whether compressed batches are stored without validation.
@@ -72,8 +72,8 @@ impl Thalweg {
         if let Some(driver) = &self.driver {
             command.args(["--driver", driver]);
         }
-        if let Some(layout) = self.layout {
-            command.args(["--listener-layout", layout]);
+        if self.has_port_per_shard {
+            command.args(["--listener-layout", "ports"]);
         }
         command.args(
             self.topic_defaults()
@@ -123,9 +123,9 @@ impl Thalweg {
 
     /// Returns the bootstrap port and the metrics port.
     fn ports(&self) -> Result<(u16, u16), String> {
-        let shards = match (self.layout, self.cores) {
-            (Some("ports"), Some(cores)) => cores,
-            (Some("ports"), None) => std::thread::available_parallelism().map_or(1, usize::from),
+        let shards = match (self.has_port_per_shard, self.cores) {
+            (true, Some(cores)) => cores,
+            (true, None) => std::thread::available_parallelism().map_or(1, usize::from),
             _ => 1,
         };
         match self.port {

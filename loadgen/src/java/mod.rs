@@ -14,6 +14,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use tempfile::TempDir;
 use thalweg_load::admin::Admin;
 use thalweg_load::{Keys, Outcome, Plan};
 use thalweg_wire::batch::Codec;
@@ -87,12 +88,12 @@ impl<'a> Client<'a> {
         for deviation in deviations(plan) {
             eprintln!("loadgen: contrary to the settings, this client {deviation}");
         }
-        let connect = || Admin::connect_as(plan.address, &properties.connector);
+        let connect = || Admin::connect(plan.address, &properties.connector);
         let created = connect().and_then(|mut admin| admin.create_topics(plan));
         created.map_err(|it| it.to_string())?;
         observer.plan(plan.length);
         let ran = match self {
-            Self::Java => run_java(&plan.topic, &arguments, &mut observer),
+            Self::Java => run_java(&arguments, &mut observer),
             Self::Program(path) => run(child_command(path).args(&arguments), &mut observer)
                 .map_err(|error| format!("the client {} failed: {error}", path.display())),
         };
@@ -131,12 +132,9 @@ fn deviations(plan: &Plan) -> Vec<&'static str> {
     all.iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
-fn run_java(
-    topic: &str,
-    arguments: &[String],
-    observer: &mut RunObserver<'_>,
-) -> Result<Output, String> {
-    let source = std::env::temp_dir().join(format!("{topic}.java"));
+fn run_java(arguments: &[String], observer: &mut RunObserver<'_>) -> Result<Output, String> {
+    let scratch = TempDir::with_prefix("loadgen-").map_err(|error| error.to_string())?;
+    let source = scratch.path().join("client.java");
     let mut command = child_command("java");
     command
         .args(JAVA_FLAGS)
@@ -146,7 +144,6 @@ fn run_java(
         .args(arguments);
     fs::write(&source, SOURCE).map_err(|error| format!("{}: {error}", source.display()))?;
     let ran = run(&mut command, observer);
-    let _ = fs::remove_file(&source);
     ran.map_err(|error| format!("the Java client, which needs a JDK 17, failed: {error}"))
 }
 

@@ -181,13 +181,12 @@ mod tests {
 
     #[test]
     fn the_table_has_every_block_size_and_its_best_flushed_rate_is_one_of_its_cells() {
-        let folder = std::env::temp_dir().join(format!("loadgen-limits-of-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let folder = scratch.path();
 
-        let measured = Limits::measure(&folder, 0.002);
+        let measured = Limits::measure(folder, 0.002);
 
-        let left = std::fs::read_dir(&folder).unwrap().count();
-        std::fs::remove_dir_all(&folder).unwrap();
+        let left = std::fs::read_dir(folder).unwrap().count();
         let limits = match measured {
             Ok(limits) => limits,
             // Without direct I/O, only the error message can be checked.
@@ -225,7 +224,7 @@ mod tests {
         }
         let cells = limits.flushed.cells.iter().map(|it| it.mb_s);
         assert_eq!(limits.flushed.best_mb_s, cells.fold(0.0, f64::max));
-        let file = folder.with_extension("json");
+        let file = folder.join("limits.json");
         std::fs::write(&file, serde_json::to_string(&limits).unwrap()).unwrap();
         let marks = MachineLimits::from_file(&file);
         std::fs::remove_file(&file).unwrap();

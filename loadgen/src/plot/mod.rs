@@ -313,8 +313,8 @@ mod tests {
     #[test]
     #[cfg(feature = "png")]
     fn a_chart_of_a_run_is_written_as_svg_and_as_png() {
-        let folder = std::env::temp_dir().join(format!("loadgen-plot-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let folder = scratch.path();
         let mut outcome = Outcome::default();
         (1..10_000).for_each(|it| outcome.produced.latencies.saturating_record(it * 1_000));
         let samples = (0..50)
@@ -351,7 +351,6 @@ mod tests {
         assert_eq!(&png[1..4], b"PNG");
         let wide = u32::from_be_bytes(png[16..20].try_into().unwrap());
         assert_eq!(wide, 1_920, "fit for a slide");
-        std::fs::remove_dir_all(&folder).unwrap();
     }
 
     #[test]

@@ -24,7 +24,7 @@ const PARTITIONS_MAX: u64 = 500;
 /// Adds retention to the topic configs, unless the load needs all its records or sets its own.
 pub fn with_retention(mut settings: Settings) -> Settings {
     let plan = settings.plan((Ipv4Addr::LOCALHOST, 0).into(), "");
-    let is_read_later = plan.workload == Workload::Consume || settings.options().replays;
+    let is_read_later = plan.workload == Workload::Consume || plan.replays;
     let needs_records = is_read_later || plan.backlog.0 > 0 || steady_state::is_pipeline(&plan);
     let is_set = plan.expires() || plan.configs.iter().any(|it| it.0 == "segment.bytes");
     if needs_records || is_set || !(1..=PARTITIONS_MAX).contains(&plan.all_partitions()) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thalweg_base::ByteCount;
 use thalweg_client::Connector;
 use thalweg_load::admin::Admin;
-use thalweg_load::{Keys, Length, Options, Plan, Workload};
+use thalweg_load::{Keys, Length, Plan, Workload};
 
 use super::{Batching, Kind, Settings};
 use crate::runs::fresh_topic;
@@ -34,7 +34,7 @@ impl Settings {
         // Reject an invalid plan before contacting the broker.
         let connected = plan
             .check()
-            .and_then(|()| Admin::connect_as(address, connector));
+            .and_then(|()| Admin::connect(address, connector));
         let probe = fresh_topic("replicas");
         let query = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
         let replicas = connected.and_then(query);
@@ -107,6 +107,11 @@ impl Settings {
             compression: self
                 .compression
                 .map_or(base.compression, Compression::codec),
+            batching: match self.batching {
+                Some(Batching::Java) | None => thalweg_load::Batching::Java,
+                Some(Batching::Librdkafka) => thalweg_load::Batching::Librdkafka,
+                Some(Batching::Fixed) => thalweg_load::Batching::Fixed,
+            },
             linger: self
                 .linger_ms
                 .map_or(base.linger, |it| Duration::from_secs_f64(it / 1e3)),
@@ -128,6 +133,7 @@ impl Settings {
             fill: bytes(self.fill, base.fill),
             fetch_bytes: bytes(self.fetch_bytes, base.fetch_bytes),
             fetch_partition_bytes: bytes(self.fetch_partition_bytes, base.fetch_partition_bytes),
+            replays: self.replay == Some(true),
             seed: self.seed.unwrap_or(base.seed),
             ..base
         })
@@ -156,18 +162,6 @@ impl Settings {
             .filter(|_| !(grows && self.is_preset_in_flight));
         plan.in_flight = in_flight.unwrap_or(plan.in_flight);
         plan
-    }
-
-    /// Returns how the engine runs the plan outside a comparison.
-    pub fn options(&self) -> Options {
-        let mut options = Options::default();
-        options.batching = match self.batching {
-            Some(Batching::Java) | None => thalweg_load::Batching::Java,
-            Some(Batching::Librdkafka) => thalweg_load::Batching::Librdkafka,
-            Some(Batching::Fixed) => thalweg_load::Batching::Fixed,
-        };
-        options.replays = self.replay == Some(true);
-        options
     }
 }
 

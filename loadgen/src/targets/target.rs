@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use thalweg_load::{Options, Outcome, Plan};
+use thalweg_load::{Outcome, Plan};
 
 use super::preparation::{Preparation, PreparationFlags, trial_seconds};
 use crate::affinity::pin;
@@ -199,8 +199,7 @@ impl Target {
         settings: &Settings,
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
-        let options = options_of(settings);
-        if options.replays && kills.kill_every.is_some() {
+        if settings.replay == Some(true) && kills.kill_every.is_some() {
             return Err("a replay restarts brokers itself: leave out --kill-every".to_owned());
         }
         let _pinned = pin(settings.pin.as_deref().or(self.client_cpus.as_deref()))?;
@@ -209,7 +208,7 @@ impl Target {
         let connector = &self.client.connector;
         let mut watch = match self.started.as_mut() {
             // Thalweg's cache is its own memory, which only a restart empties.
-            Some(nodes) if options.replays && self.is_thalweg => {
+            Some(nodes) if plan.replays && self.is_thalweg => {
                 RunObserver::new(self.local.clone(), None).restarting(nodes, connector)
             }
             nodes => {
@@ -225,7 +224,7 @@ impl Target {
                 plan.warm_up = plan.warm_up.max(fixed.unwrap_or_default());
                 client.measure(name, &self.name, &plan, &self.client, watch)
             }
-            None => runs::measure_with(name, &self.name, &plan, connector, options, watch),
+            None => runs::measure_with(name, &self.name, &plan, connector, watch),
         }
     }
 
@@ -239,13 +238,16 @@ impl Target {
                 .clone()
                 .on_cluster(self.address, connector, &fresh_topic(name)),
         };
+        let plan_of = |settings: &Settings, name| Plan {
+            scope: settings.scope_in_comparison(),
+            ..settings.plan(self.address, &fresh_topic(name))
+        };
         let settings = settings?.resolve_load(|probe| {
-            let plan = probe.plan(self.address, &fresh_topic("probe"));
-            let (options, local) = (options_of(probe), LocalBroker::default());
-            let (report, _) = runs::measure("probe", &self.name, &plan, connector, options, local)?;
+            let (plan, local) = (plan_of(probe, "probe"), LocalBroker::default());
+            let (report, _) = runs::measure("probe", &self.name, &plan, connector, local)?;
             report.produced_rate()
         });
-        Ok(settings?.plan(self.address, &fresh_topic(name)))
+        Ok(plan_of(&settings?, name))
     }
 
     /// Returns the wait for Thalweg's steady state, if the run needs one.
@@ -255,10 +257,4 @@ impl Target {
         let is_needed = self.is_thalweg && steady_state::is_needed_for(plan) && seconds_max > 0.0;
         is_needed.then(|| SteadyStateWait::new(seconds_max))
     }
-}
-
-fn options_of(settings: &Settings) -> Options {
-    let mut options = settings.options();
-    options.scope = settings.scope_in_comparison();
-    options
 }

@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 
 use crate::command_config::CommandConfig;
 use crate::{Failure, hint, paths};
+use encoding_rs_io::DecodeReaderBytes;
 use thalweg_schema::{
     Choice, Chosen, DecodeError, Decoded, Decoder, EXCEEDS_LIMIT, FORMAT_NAMES, Frame, Part,
     RecordLimits, SCHEMA_BYTES_MAX, guess_otlp,
@@ -268,7 +269,8 @@ impl Decoding {
 fn read_schema(path: &Path) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path);
-    let read = file.and_then(|it| it.take(SCHEMA_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    let text = file.map(|it| DecodeReaderBytes::new(it).take(SCHEMA_BYTES_MAX as u64 + 1));
+    let read = text.and_then(|mut it| it.read_to_end(&mut bytes));
     read.map_err(|error| Failure::config(format!("cannot read {}: {error}", path.display())))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

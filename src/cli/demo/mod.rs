@@ -200,14 +200,13 @@ fn load(
 ) -> Result<Report, Failure> {
     let mut plan = Plan::new(address, "load");
     plan.producers = 3;
+    plan.records_max = Some(budget.records);
     plan.length = Length::Time(Duration::from_secs(seconds));
     // On a fast disk, a warm-up would use up the budget.
     plan.warm_up = Duration::ZERO;
     let mut monitor = Monitor::new(broker, Duration::from_secs(seconds), budget.records);
     let connector = Connector::plaintext();
-    let mut options = thalweg_load::Options::default();
-    options.records_max = Some(budget.records);
-    let outcome = thalweg_load::run_with(&plan, options, &connector, &mut monitor);
+    let outcome = thalweg_load::run(&plan, &connector, &mut monitor);
     monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
     if !outcome.holds() {

@@ -137,11 +137,7 @@ impl Input {
         lock(&self.buffer).warnings
     }
 
-    fn read_to_end(
-        &self,
-        separator: Option<&[u8]>,
-        mut lines: Lines<impl Read>,
-    ) -> std::io::Result<()> {
+    fn read_to_end(&self, separator: Option<&[u8]>, mut lines: Lines<'_>) -> std::io::Result<()> {
         let mut text = Vec::new();
         while lines.next_into(&mut text)? {
             let line = Line::split(lines.count, &text, separator);

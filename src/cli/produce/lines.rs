@@ -4,16 +4,17 @@
 //! - A leading byte-order mark is removed. After a UTF-16 mark, the input is converted to UTF-8.
 //! - Conversions are counted so that they can be reported. `--raw` disables them.
 
-use std::io::{BufRead, BufReader, Chain, Cursor, Error, ErrorKind, Read};
+use std::io::{BufRead, BufReader, Cursor, Read};
 
-const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
-const LITTLE_ENDIAN_MARK: [u8; 2] = [0xff, 0xfe];
-const BIG_ENDIAN_MARK: [u8; 2] = [0xfe, 0xff];
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 /// The conversions applied to the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conversions {
     pub utf_16: bool,
+    /// Whether UTF-16 input has resulted in U+FFFD, which replaces what is invalid.
+    pub replaced: bool,
     pub mark: bool,
     /// The number of lines that ended with `\r\n`.
     pub windows: u64,
@@ -22,48 +23,35 @@ pub struct Conversions {
     pub old_mac: bool,
 }
 
-/// The encoding of the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
-    Raw,
-    Text,
-    Utf16 { big_endian: bool },
-}
-
 /// A reader that yields the lines of an input.
-pub struct Lines<R> {
-    /// The input, preceded by the bytes consumed to detect its encoding.
-    input: Chain<Cursor<Vec<u8>>, BufReader<R>>,
-    form: Encoding,
+pub struct Lines<'a> {
+    input: Box<dyn BufRead + 'a>,
+    raw: bool,
     /// Lines read so far.
     pub count: u64,
     pub conversions: Conversions,
 }
 
-impl<R: Read> Lines<R> {
-    /// Detects the encoding. Reads a second byte only if the first may start a byte-order mark,
-    /// because an interactive line may have only one byte.
-    pub fn new(input: R, raw: bool) -> std::io::Result<Self> {
-        let mut input = BufReader::new(input);
-        let mut start = Vec::new();
-        let mut form = if raw { Encoding::Raw } else { Encoding::Text };
-        while !raw && start.len() < 2 && !matches!(start.first(), Some(..0xfe)) {
-            if input.by_ref().take(1).read_to_end(&mut start)? == 0 {
-                break;
-            }
-        }
-        if start == LITTLE_ENDIAN_MARK || start == BIG_ENDIAN_MARK {
-            form = Encoding::Utf16 {
-                big_endian: start == BIG_ENDIAN_MARK,
-            };
-            start.clear();
-        }
+impl<'a> Lines<'a> {
+    /// Waits for the first line, and decodes the input if that starts with a byte-order mark.
+    pub fn new(input: impl Read + 'a, raw: bool) -> std::io::Result<Self> {
+        let (mut input, mut first) = (BufReader::new(input), Vec::new());
+        input.read_until(b'\n', &mut first)?;
+        let marked = Encoding::for_bom(&first).filter(|_| !raw);
+        let input = Cursor::new(first).chain(input);
+        let mut decoder = DecodeReaderBytesBuilder::new();
+        decoder.utf8_passthru(true).strip_bom(true);
         Ok(Self {
-            input: Cursor::new(start).chain(input),
-            form,
+            input: match marked {
+                Some(_) => Box::new(BufReader::new(decoder.build(input))),
+                // The decoder waits for three bytes, so it would hold back a typed line of one.
+                None => Box::new(input),
+            },
+            raw,
             count: 0,
             conversions: Conversions {
-                utf_16: matches!(form, Encoding::Utf16 { .. }),
+                utf_16: marked.is_some_and(|(encoding, _)| encoding != UTF_8),
+                mark: marked.is_some_and(|(encoding, _)| encoding == UTF_8),
                 ..Conversions::default()
             },
         })
@@ -72,58 +60,22 @@ impl<R: Read> Lines<R> {
     /// Reads the next line into `line`, without its line ending. Returns false at the end of input.
     pub fn next_into(&mut self, line: &mut Vec<u8>) -> std::io::Result<bool> {
         line.clear();
-        match self.form {
-            Encoding::Raw | Encoding::Text => _ = self.input.read_until(b'\n', line)?,
-            Encoding::Utf16 { big_endian } => self.read_utf_16(big_endian, line)?,
-        }
-        if line.is_empty() {
+        if self.input.read_until(b'\n', line)? == 0 {
             return Ok(false);
         }
         self.count += 1;
         let is_ended = line.pop_if(|last| *last == b'\n').is_some();
-        if self.form == Encoding::Raw {
+        if self.raw {
             return Ok(true);
         }
+        let conversions = &mut self.conversions;
         if is_ended && line.pop_if(|last| *last == b'\r').is_some() {
-            self.conversions.windows += 1;
+            conversions.windows += 1;
         }
-        if self.count == 1 {
-            self.conversions.old_mac = !is_ended && line.contains(&b'\r');
-            self.conversions.mark = line.starts_with(UTF_8_MARK);
-            if self.conversions.mark {
-                line.drain(..UTF_8_MARK.len());
-            }
-        }
+        conversions.old_mac = self.count == 1 && !is_ended && line.contains(&b'\r');
+        conversions.replaced |= conversions.utf_16
+            && String::from_utf8_lossy(line).contains(char::REPLACEMENT_CHARACTER);
         Ok(true)
-    }
-
-    /// Reads one UTF-16 line, including its `\n`, and appends it to `line` as UTF-8.
-    fn read_utf_16(&mut self, big_endian: bool, line: &mut Vec<u8>) -> std::io::Result<()> {
-        let not_utf_16 = |number: u64| {
-            let message = "it starts with a UTF-16 byte-order mark, but line";
-            let message = format!("{message} {number} is not valid UTF-16; --raw sends every byte");
-            Error::new(ErrorKind::InvalidData, message)
-        };
-        let unit_of = if big_endian {
-            u16::from_be_bytes
-        } else {
-            u16::from_le_bytes
-        };
-        let number = self.count + 1;
-        let mut units = Vec::new();
-        let mut bytes = self.input.by_ref().bytes();
-        while let Some(first) = bytes.next().transpose()? {
-            let second = bytes.next().transpose()?;
-            let second = second.ok_or_else(|| not_utf_16(number))?;
-            let unit = unit_of([first, second]);
-            units.push(unit);
-            if unit == u16::from(b'\n') {
-                break;
-            }
-        }
-        let text = String::from_utf16(&units).map_err(|_| not_utf_16(number))?;
-        line.extend_from_slice(text.as_bytes());
-        Ok(())
     }
 }
 
@@ -139,6 +91,9 @@ impl Conversions {
         let mut parts = Vec::new();
         if self.utf_16 {
             parts.push("it was UTF-16, and the records are UTF-8".to_owned());
+        }
+        if self.replaced {
+            parts.push("U+FFFD stands for what was not valid UTF-16".to_owned());
         }
         if self.mark {
             parts.push("the byte-order mark at its start was left out".to_owned());
@@ -183,11 +138,11 @@ mod tests {
 
     #[test]
     fn marks_and_windows_line_ends_are_left_out_and_counted() {
-        let marked = [UTF_8_MARK, b"1;open\r\n2;closed\r\n"].concat();
+        let marked = b"\xef\xbb\xbf1;open\r\n2;closed\xe4\r\n";
 
-        let (lines, conversions) = read(&marked, false);
+        let (lines, conversions) = read(marked, false);
 
-        assert_eq!(lines, [&b"1;open"[..], b"2;closed"]);
+        assert_eq!(lines, [&b"1;open"[..], b"2;closed\xe4"]);
         let expected = Conversions {
             mark: true,
             windows: 2,
@@ -204,26 +159,44 @@ mod tests {
     #[test]
     fn utf_16_of_either_order_is_read_as_text() {
         // U+010A and U+0A0A contain the byte 0x0A, a newline in UTF-8.
-        let text = "\u{feff}a\u{10a}\u{a0a}\u{1f600}\n\nlast";
+        let text = "\u{feff}a\u{10a}\u{a0a}\u{1f600}\r\n\nlast";
         for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
             let (lines, conversions) = read(&utf_16(text, bytes_of), false);
 
             let expected = ["a\u{10a}\u{a0a}\u{1f600}", "", "last"].map(str::as_bytes);
             assert_eq!(lines, expected);
-            assert!(conversions.utf_16 && conversions.warning().is_some());
+            assert!(conversions.utf_16 && !conversions.replaced);
+            assert!(conversions.warning().is_some());
         }
     }
 
     #[test]
-    fn invalid_utf_16_is_rejected_with_its_line_number() {
+    fn invalid_utf_16_is_replaced_with_a_warning() {
         let odd = [&utf_16("\u{feff}a\nb", u16::to_le_bytes)[..], b"c"].concat();
-        let mut lines = Lines::new(&odd[..], false).expect("it can be read");
-        let mut line = Vec::new();
 
-        assert!(lines.next_into(&mut line).expect("a line"));
-        let refusal = lines.next_into(&mut line).expect_err("half a letter");
+        let (lines, conversions) = read(&odd, false);
 
-        assert!(refusal.to_string().contains("line 2"), "{refusal}");
+        assert_eq!(lines, ["a", "b\u{fffd}"].map(str::as_bytes));
+        let message = conversions.warning().expect("it was changed");
+        assert!(message.contains("not valid UTF-16"), "{message}");
+    }
+
+    #[test]
+    fn a_typed_line_of_one_byte_or_none_does_not_wait_for_the_next() {
+        struct NotTypedYet;
+        impl Read for NotTypedYet {
+            fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+                panic!("this read would block");
+            }
+        }
+        for typed in [&b"a\n"[..], b"\n", b"\xff\n"] {
+            let mut lines = Lines::new(typed.chain(NotTypedYet), false).expect("it can be read");
+            let mut line = Vec::new();
+
+            assert!(lines.next_into(&mut line).expect("a line"));
+
+            assert_eq!(line, typed.trim_ascii_end());
+        }
     }
 
     #[test]

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use ureq::http::{Response, Uri};
+use ureq::http::Response;
 use ureq::{Agent, Body};
+use url::Url;
 
 use super::columns::Section;
 use super::render::escape;
 use super::view::View;
 use crate::Failure;
 use thalweg_client::ClientSecurity;
+use thalweg_server::http::parse_url;
 use thalweg_server::security::http::agent;
 use thalweg_tls::TlsSettings;
 
@@ -41,17 +43,16 @@ impl Api {
         security: Arc<ClientSecurity>,
         allows_plaintext_login: bool,
     ) -> Result<Self, Failure> {
-        let uri = parse_url(url)?;
-        let scheme = uri.scheme_str().unwrap_or("http");
+        let url = console_url(url)?;
         let of_system = || TlsSettings::read(&|_| None).and_then(|it| it.client());
-        let tls = (scheme == "https").then(|| security.tls.clone().map_or_else(of_system, Ok));
+        let tls =
+            (url.scheme() == "https").then(|| security.tls.clone().map_or_else(of_system, Ok));
         let tls = tls
             .transpose()
             .map_err(|it| Failure::config(it.to_string()))?;
-        let authority = uri.authority().map_or("", |it| it.as_str());
         let mut api = Self {
-            url: format!("{scheme}://{authority}"),
-            may_send_password: tls.is_some() || is_loopback(&uri) || allows_plaintext_login,
+            url: url.origin().ascii_serialization(),
+            may_send_password: tls.is_some() || is_loopback(&url) || allows_plaintext_login,
             agent: agent(tls),
             security,
             bearer: None,
@@ -219,18 +220,15 @@ impl Drop for Api {
 }
 
 /// Parses a URL or `HOST:PORT`. The path is ignored, so that a browser's address can be pasted.
-fn parse_url(url: &str) -> Result<Uri, Failure> {
-    let scheme = if url.contains("://") { "" } else { "http://" };
-    let uri = format!("{scheme}{}", url.trim()).parse::<Uri>().ok();
-    let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-    let uri = uri.filter(|uri| uri.authority().is_some_and(|it| !it.as_str().contains('@')));
+fn console_url(text: &str) -> Result<Url, Failure> {
+    let url = parse_url(text).filter(|url| !url.authority().contains('@'));
     // The text is not quoted, since it may have a password.
-    uri.ok_or_else(|| Failure::usage("--console must be http://HOST:PORT or https://HOST:PORT"))
+    url.ok_or_else(|| Failure::usage("--console must be http://HOST:PORT or https://HOST:PORT"))
 }
 
-fn is_loopback(uri: &Uri) -> bool {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    thalweg_server::peers::is_loopback(&host.to_ascii_lowercase())
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    thalweg_server::peers::is_loopback(host)
 }
 
 #[cfg(test)]
@@ -239,7 +237,7 @@ mod tests {
 
     #[test]
     fn only_addresses_of_this_host_count_as_loopback() {
-        let is_local = |url| parse_url(url).ok().map(|uri| is_loopback(&uri));
+        let is_local = |url| console_url(url).ok().map(|url| is_loopback(&url));
 
         assert_eq!(is_local("localhost:9592"), Some(true));
         assert_eq!(is_local("http://[::1]:9592/#/topics"), Some(true));

@@ -44,7 +44,7 @@ pub struct ConfigFileError {
 
 /// Parses the content of a properties file in which any value may be a secret.
 pub fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFileError> {
-    parse(&text::utf_8_or_latin_1(bytes)?.content, |_| true)
+    parse(&text::unicode_or_latin_1(bytes)?.content, |_| true)
 }
 
 /// Converts a byte offset in `text` to a line and column.

@@ -141,9 +141,8 @@ mod tests {
 
     #[test]
     fn values_come_from_the_environment_from_files_and_from_keys_of_files() {
-        let directory =
-            std::env::temp_dir().join(format!("thalweg-secrets-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let directory = scratch.path();
         std::fs::write(directory.join("port"), "9092").expect("a file");
         std::fs::write(directory.join("a.properties"), "host = here\n").expect("a file");
         let at = directory.display();
@@ -170,7 +169,6 @@ mod tests {
             let refusal = all.resolve(&absent).expect_err(&absent);
             assert!(refusal.starts_with(&absent), "{refusal}");
         }
-        std::fs::remove_dir_all(&directory).expect("ours");
     }
 
     #[test]

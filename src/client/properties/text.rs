@@ -1,10 +1,11 @@
-//! Decodes a configuration file: byte-order marks, UTF-8 and Latin-1.
+//! Decodes a configuration file: UTF-8, UTF-16 with a byte-order mark, and Latin-1.
 
 use std::borrow::Cow;
 
-use super::{ConfigFileError, Position, position_in};
+use encoding_rs::mem::decode_latin1;
+use encoding_rs::{Encoding, UTF_8};
 
-const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
+use super::{ConfigFileError, position_in};
 
 /// The decoded contents of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,50 +15,37 @@ pub struct Text<'a> {
     pub is_latin_1: bool,
 }
 
-/// Reads UTF-8, with or without a byte-order mark.
-pub fn utf_8(bytes: &[u8]) -> Result<&str, ConfigFileError> {
-    let bytes = strip_bom(bytes)?;
-    std::str::from_utf8(bytes).map_err(|error| {
-        position_after(&bytes[..error.valid_up_to()]).error("this is not UTF-8: save it as UTF-8")
-    })
-}
-
-/// Decodes UTF-8, falling back to Latin-1. Non-ASCII bytes are usually only in comments.
-pub fn utf_8_or_latin_1(bytes: &[u8]) -> Result<Text<'_>, ConfigFileError> {
-    let bytes = strip_bom(bytes)?;
-    let utf_8 = std::str::from_utf8(bytes).ok();
-    Ok(Text {
-        is_latin_1: utf_8.is_none(),
-        content: match utf_8 {
-            Some(text) => text.into(),
-            None => bytes.iter().copied().map(char::from).collect(),
-        },
-    })
-}
-
-/// Strips a UTF-8 byte-order mark.
-///
-/// # Errors
-/// The bytes are UTF-16 or binary data.
-fn strip_bom(bytes: &[u8]) -> Result<&[u8], ConfigFileError> {
-    let has_mark_of_utf_16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
-    let zero = bytes.iter().position(|byte| *byte == 0);
-    let message = match zero {
-        _ if has_mark_of_utf_16 => "this is UTF-16: save it as UTF-8",
-        None => return Ok(bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes)),
-        // In UTF-16, an ASCII character has a zero byte before or after it.
-        Some(at) if at < 2 && bytes.get(1 - at).is_some_and(|byte| *byte != 0) => {
-            "this is UTF-16: save it as UTF-8"
+/// Decodes UTF-8, or the encoding that a byte-order mark names.
+pub fn unicode(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigFileError> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    reject_zero(&text)?;
+    match text.find(char::REPLACEMENT_CHARACTER) {
+        Some(at) if is_malformed => {
+            let message = format!("this is not {}: save it as UTF-8", encoding.name());
+            Err(position_in(&text, at).error(message))
         }
-        Some(_) => "this is not text: it has a zero byte",
-    };
-    let end = zero.filter(|_| !has_mark_of_utf_16).unwrap_or(0);
-    Err(position_after(&bytes[..end]).error(message))
+        _ => Ok(text),
+    }
 }
 
-fn position_after(bytes: &[u8]) -> Position {
-    let text = String::from_utf8_lossy(bytes);
-    position_in(&text, text.len())
+/// Decodes like `unicode`, or else as Latin-1, which is the encoding of Java's properties.
+pub fn unicode_or_latin_1(bytes: &[u8]) -> Result<Text<'_>, ConfigFileError> {
+    let (mut content, _, is_latin_1) = UTF_8.decode(bytes);
+    if is_latin_1 {
+        let mark_bytes = Encoding::for_bom(bytes).map_or(0, |(_, length)| length);
+        content = decode_latin1(&bytes[mark_bytes..]);
+    }
+    reject_zero(&content)?;
+    Ok(Text {
+        content,
+        is_latin_1,
+    })
+}
+
+fn reject_zero(text: &str) -> Result<(), ConfigFileError> {
+    let message = "this is not text, or it is UTF-16 without a byte-order mark: save it as UTF-8";
+    let zero = text.find('\0');
+    zero.map_or(Ok(()), |at| Err(position_in(text, at).error(message)))
 }
 
 #[cfg(test)]
@@ -66,30 +54,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_the_text() {
-        let marked = b"\xef\xbb\xbf# Gr\xc3\xbc\xc3\x9fe";
+    fn a_byte_order_mark_names_the_encoding_and_is_no_part_of_the_text() {
+        let marked = "\u{feff}# Grüße";
+        let utf_16 = |bytes_of: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes_of);
 
-        assert_eq!(utf_8(marked), Ok("# Grüße"));
-        let text = utf_8_or_latin_1(marked).expect("UTF-8");
-        assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", false));
+        for bytes in [
+            Vec::from(marked),
+            utf_16(u16::to_le_bytes).collect(),
+            utf_16(u16::to_be_bytes).collect(),
+        ] {
+            assert_eq!(unicode(&bytes), Ok("# Grüße".into()));
+            let text = unicode_or_latin_1(&bytes).expect("Unicode");
+            assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", false));
+        }
     }
 
     #[test]
     fn only_one_of_the_readers_takes_latin_1() {
-        let text = utf_8_or_latin_1(b"# Gr\xfc\xdfe").expect("Latin-1");
-        let refusal = utf_8(b"a = 1\n# Gr\xfc\xdfe").expect_err("no UTF-8");
+        let refusal = unicode(b"a = 1\n# Gr\xfc\xdfe").expect_err("no UTF-8");
 
-        assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", true));
         assert_eq!(refusal.at, Position { line: 2, column: 5 });
         assert!(refusal.message.contains("as UTF-8"), "{refusal:?}");
+        for bytes in [&b"# Gr\xfc\xdfe"[..], b"\xef\xbb\xbf# Gr\xfc\xdfe"] {
+            let text = unicode_or_latin_1(bytes).expect("Latin-1");
+            assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", true));
+        }
     }
 
     #[test]
-    fn utf_16_and_binary_data_are_rejected_with_distinct_errors() {
+    fn binary_data_and_unmarked_or_truncated_utf_16_are_rejected() {
         let check = |bytes: &[u8], expected: &str, line| {
             for refusal in [
-                utf_8(bytes).map(str::to_owned),
-                utf_8_or_latin_1(bytes).map(|text| text.content.into_owned()),
+                unicode(bytes),
+                unicode_or_latin_1(bytes).map(|text| text.content),
             ] {
                 let refusal = refusal.expect_err(expected);
                 assert!(refusal.message.contains(expected), "{refusal:?}");
@@ -97,8 +94,7 @@ mod tests {
             }
         };
 
-        check(b"\xff\xfea\0=\x001\0", "UTF-16", 1);
-        check(b"\xfe\xff\0a\0=\x001", "UTF-16", 1);
+        check(b"\xff\xfea\0=\x001", "UTF-16", 1);
         check(b"a\0=\x001\0", "UTF-16", 1);
         check(b"\0a\0=\x001", "UTF-16", 1);
         check(b"a=1\nb\0\n", "not text", 2);

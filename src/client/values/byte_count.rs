@@ -1,6 +1,6 @@
 //! Parses human-readable byte counts: `4096`, `64KiB`, `512 MiB`, `2G`, `1.5 GB`.
 
-use super::duration::{self, scaled, split_number};
+use super::duration;
 
 /// Parses a byte count. KiB, MiB, GiB and TiB, and K, M, G and T, are powers of 1024, and kB, MB,
 /// GB and TB powers of 1000. A fraction of a byte is dropped.
@@ -32,8 +32,24 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
             return Err(format!("unknown unit '{unit}'; use {units}"));
         }
     };
-    let bytes = scaled(number, factor).map(|(bytes, _)| bytes);
-    bytes.ok_or_else(|| format!("'{text}' is too large"))
+    scaled(number, factor).ok_or_else(|| format!("'{text}' is too large"))
+}
+
+/// Splits `text` after a number like `12` or `1.5`.
+fn split_number(text: &str) -> Option<(&str, &str)> {
+    let end = text.find(|it: char| !it.is_ascii_digit() && it != '.');
+    let (number, rest) = text.split_at(end.unwrap_or(text.len()));
+    let is_valid = number.split('.').count() <= 2 && !number.split('.').any(str::is_empty);
+    is_valid.then_some((number, rest))
+}
+
+/// Multiplies a number of `split_number`. Returns the whole part.
+fn scaled(number: &str, factor: u64) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = [whole, fraction].concat().parse().ok()?;
+    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let product = digits.checked_mul(factor.into())?;
+    (product / divisor).try_into().ok()
 }
 
 /// Parses bytes per second: a byte count, optionally followed by `/s`.
@@ -92,6 +108,7 @@ mod tests {
             ("1.5GiB", 3 << 29),
             ("1.5 GB", 1_500_000_000),
             ("10kb", 10_000),
+            ("1MB", 1_000_000),
             ("0.1KiB", 102),
         ] {
             assert_eq!(parse_bytes(text), Ok(count), "{text}");

@@ -2,59 +2,34 @@
 
 use std::time::Duration;
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
 const SECOND: u64 = 1_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
-const DAY: u64 = 24 * HOUR;
 
-/// Parses and sums numbers, each followed by one of the units ms, s, m (or min), h, d and w, or by
-/// its name. Each must be a whole number of milliseconds.
+/// Parses a duration that is a whole number of milliseconds. See `exact_duration` for the form.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = milliseconds(text).map(Duration::from_millis);
     duration.ok_or_else(|| "write a duration like 500ms, 90s, 5m, 1h30m or 7d".to_owned())
 }
 
-fn milliseconds(text: &str) -> Option<u64> {
-    let (mut rest, mut sum) = (text.trim(), 0_u64);
-    loop {
-        let (number, after) = split_number(rest)?;
-        let unit_end = after.find(|it: char| it.is_ascii_digit());
-        let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
-        // Lowercase only: 1M could mean a month or a million.
-        let unit = match unit.trim() {
-            "ms" | "millisecond" | "milliseconds" => 1,
-            "s" | "sec" | "second" | "seconds" => SECOND,
-            "m" | "min" | "minute" | "minutes" => MINUTE,
-            "h" | "hour" | "hours" => HOUR,
-            "d" | "day" | "days" => DAY,
-            "w" | "week" | "weeks" => 7 * DAY,
-            _ => return None,
-        };
-        let (part, _) = scaled(number, unit).filter(|(_, is_exact)| *is_exact)?;
-        sum = sum.checked_add(part)?;
-        if after.is_empty() {
-            return Some(sum);
-        }
-        rest = after;
+/// Parses numbers with units from weeks down to nanoseconds. The last may have a fraction, if its
+/// unit is hours or less. Months and years have no fixed length, and are rejected.
+pub fn exact_duration(text: &str) -> Option<Duration> {
+    // jiff would read `1,500s` as 1.5 s, and the time of day `12:30:00` as 12.5 h.
+    if text.contains([',', ':']) {
+        return None;
     }
+    let span = SpanParser::new().parse_span(text.trim()).ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours());
+    duration.ok()?.try_into().ok()
 }
 
-/// Splits `text` after a number like `12` or `1.5`.
-pub(super) fn split_number(text: &str) -> Option<(&str, &str)> {
-    let end = text.find(|it: char| !it.is_ascii_digit() && it != '.');
-    let (number, rest) = text.split_at(end.unwrap_or(text.len()));
-    let is_valid = number.split('.').count() <= 2 && !number.split('.').any(str::is_empty);
-    is_valid.then_some((number, rest))
-}
-
-/// Multiplies a number of `split_number`. Returns the whole part, and whether that is all.
-pub(super) fn scaled(number: &str, factor: u64) -> Option<(u64, bool)> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = [whole, fraction].concat().parse().ok()?;
-    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    let product = digits.checked_mul(factor.into())?;
-    let result = (product / divisor).try_into().ok()?;
-    Some((result, product.is_multiple_of(divisor)))
+fn milliseconds(text: &str) -> Option<u64> {
+    let duration = exact_duration(text).filter(|it| it.subsec_nanos() % 1_000_000 == 0)?;
+    duration.as_millis().try_into().ok()
 }
 
 /// Converts a duration to the unit in the config key's suffix. Returns `None` if the key has no
@@ -111,6 +86,8 @@ mod tests {
             "1y",
             "99999999999999w",
             "1é",
+            "1,500s",
+            "12:30:00",
         ] {
             assert!(parse_duration(text).is_err(), "{text}");
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use percent_encoding::percent_decode_str;
 use thalweg_base::Quoted;
 
 use crate::api::ApiError;
@@ -29,16 +30,6 @@ pub(super) fn parameters(query: &str) -> Result<BTreeMap<String, String>, ApiErr
 }
 
 fn decode(text: &str) -> Result<String, ApiError> {
-    let invalid = || ApiError::bad_request("the URL is not percent-encoded UTF-8");
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(mut byte) = bytes.next() {
-        if byte == b'%' {
-            let mut digit = || char::from(bytes.next()?).to_digit(16);
-            let (high, low) = digit().zip(digit()).ok_or_else(invalid)?;
-            byte = (high * 16 + low) as u8;
-        }
-        decoded.push(byte);
-    }
-    String::from_utf8(decoded).map_err(|_| invalid())
+    let decoded = percent_decode_str(text).decode_utf8().map(String::from);
+    decoded.map_err(|_| ApiError::bad_request("the URL is not percent-encoded UTF-8"))
 }

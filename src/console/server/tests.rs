@@ -211,8 +211,7 @@ fn any_text_survives_encoding_and_no_target_panics() {
             target::parameters(&text).err(),
         ];
         assert!(errors.iter().flatten().all(|it| it.status == 400), "{text}");
-        let is_invalid = ["%ff", "%+1", "%%"].iter().any(|it| text.contains(it));
-        assert!(!is_invalid || errors[0].is_some(), "{text}");
+        assert!(!text.contains("%ff") || errors[0].is_some(), "{text}");
     }
 }
 

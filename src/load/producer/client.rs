@@ -106,7 +106,7 @@ impl<'a> Producer<'a> {
         } else if self.job.plan.workload != Workload::EndToEnd {
             let quota = self.job.quota.filter(|_| phase == Phase::Measure);
             // A fixed batch that the previous phase has begun can only be sent once it is full.
-            let rest = match self.job.options.batching {
+            let rest = match self.job.plan.batching {
                 Batching::Fixed => self.accumulator.records_until_full() % self.job.batches.records,
                 Batching::Java | Batching::Librdkafka => 0,
             };
@@ -189,7 +189,7 @@ impl<'a> Producer<'a> {
             if self.job.rate.is_some() {
                 // A fixed request waits for its last batch. A wait for a response is no slip.
                 let ready = batches.iter().filter_map(|it| it.ready_ns);
-                let ready_ns = match self.job.options.batching {
+                let ready_ns = match self.job.plan.batching {
                     Batching::Fixed => ready.max(),
                     Batching::Java | Batching::Librdkafka => ready.min(),
                 };
@@ -230,18 +230,19 @@ impl<'a> Producer<'a> {
     }
 
     fn set_windows(&mut self) {
-        let Job { plan, options, .. } = self.job;
+        let plan = self.job.plan;
         let batches = (0..self.leaders.len()).map(|it| self.accumulator.request_batches(it));
         let batches = Vec::from_iter(batches);
         let in_flight = plan.in_flight as usize;
         let windows = match self.job.rate {
             None => {
                 let request_batches = self.job.request_batches() as usize;
-                (options.scope).windows(self.number, in_flight, request_batches, &batches)
+                plan.scope
+                    .windows(self.number, in_flight, request_batches, &batches)
             }
             Some(_) if plan.follows() => vec![in_flight.min(IN_FLIGHT_MAX); batches.len()],
             // Fixed batches cannot grow, so only more requests in flight can keep the rate.
-            Some(_) if options.batching == Batching::Fixed => vec![usize::MAX; batches.len()],
+            Some(_) if plan.batching == Batching::Fixed => vec![usize::MAX; batches.len()],
             Some(_) => vec![in_flight; batches.len()],
         };
         for (leader, window) in self.leaders.iter_mut().zip(windows) {
@@ -261,7 +262,7 @@ impl Leader<'_> {
 fn limits(job: &Job<'_>) -> Limits {
     let batch_records = u64::from(job.batches.records);
     let records_in = |bytes: u64| bytes * batch_records / job.batches.batch_bytes;
-    let is_fixed = job.options.batching == Batching::Fixed;
+    let is_fixed = job.plan.batching == Batching::Fixed;
     let full_request = u64::from(job.request_batches()) * batch_records;
     let mut limits = Limits {
         batch_records: job.batches.records,

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Batching, Keys, Length, Observer, Options, Outcome, Plan, Replay, Workload, run_with};
+use super::{NoObserver, run};
+use crate::{Batching, Keys, Length, Observer, Outcome, Plan, Replay, Workload};
 use thalweg_base::ByteCount;
 use thalweg_base::random::Random;
-use thalweg_client::Connector;
 use thalweg_wire::batch::Codec;
 
 /// Returns a plan for 2,000 keyed records in a fifth of a second.
@@ -25,11 +24,11 @@ fn plan(stub: &Stub) -> Plan {
 }
 
 fn outcome(plan: &Plan, batching: Batching) -> Outcome {
-    let options = Options {
+    let plan = Plan {
         batching,
-        ..Options::default()
+        ..plan.clone()
     };
-    run_with(plan, options, &Connector::plaintext(), &mut NoObserver).unwrap()
+    run(&plan, &mut NoObserver).unwrap()
 }
 
 #[test]
@@ -162,15 +161,12 @@ fn a_replay_verifies_one_partition_and_then_all_each_with_empty_caches() {
     for fault in [Fault::None, Fault::SpoilFetches(6)] {
         let plan = Plan {
             batch_bytes: ByteCount(1_000),
-            ..plan(&Stub::with(fault))
-        };
-        let options = Options {
             replays: true,
-            ..Options::default()
+            ..plan(&Stub::with(fault))
         };
         let mut seen = Replays(Vec::new());
 
-        let outcome = run_with(&plan, options, &Connector::plaintext(), &mut seen).unwrap();
+        let outcome = run(&plan, &mut seen).unwrap();
 
         let [None, Some(one), None, Some(all)] = seen.0[..] else {
             panic!("{:?}", seen.0);

@@ -16,7 +16,7 @@ fn filled(fault: Fault) -> Admin {
         partitions: 3,
         ..Plan::new(address, "t")
     };
-    let creator = crate::admin::Admin::connect(address);
+    let creator = crate::admin::Admin::connect(address, &Connector::plaintext());
     creator.unwrap().create_topics(&plan).unwrap();
     let admin = Admin::new(&Connector::plaintext(), &address.to_string());
     let mut producer = Producer::new(cluster(&admin), ProducerConfig::default());

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
+use super::{NoObserver, fixed_plan, run};
 use crate::admin::Admin;
-use crate::{Length, Outcome, Plan, Workload, run};
+use crate::{Length, Outcome, Plan, Workload};
 use thalweg_base::ByteCount;
+use thalweg_client::Connector;
 
 /// Each workload, and whether its consumers join a group.
 const WORKLOADS: [(Workload, bool); 6] = [
@@ -33,7 +34,7 @@ fn plan(stub: &Stub, (workload, joins): (Workload, bool)) -> Plan {
         fill: ByteCount::kib(100),
         warm_up: Duration::ZERO,
         length: Length::Records(900),
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     }
 }
 
@@ -142,7 +143,7 @@ fn a_refused_batch_ends_every_workload_at_once() {
 fn the_default_factor_is_the_clusters_or_that_of_the_existing_topic() {
     let stub = Stub::of_brokers(3, Fault::None);
     let mut plan = plan(&stub, WORKLOADS[0]);
-    let mut admin = Admin::connect(stub.address).unwrap();
+    let mut admin = Admin::connect(stub.address, &Connector::plaintext()).unwrap();
 
     assert_eq!(admin.default_replicas(&plan, "probe").unwrap(), 3);
     assert_eq!(stub.partitions(), 0);
@@ -239,7 +240,7 @@ fn a_topic_that_existed_is_not_among_those_that_a_run_deletes() {
     let plan = plan(&stub, WORKLOADS[0]);
 
     for expected in [1, 0] {
-        let mut admin = Admin::connect(stub.address).unwrap();
+        let mut admin = Admin::connect(stub.address, &Connector::plaintext()).unwrap();
         admin.create_topics(&plan).unwrap();
 
         assert_eq!(admin.created.len(), expected);

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Outcome, Plan, Workload, run};
+use super::{NoObserver, fixed_plan, run};
+use crate::{Length, Outcome, Plan, Workload};
 use thalweg_base::ByteCount;
 
 /// Produces 200 batches of 9 records to three brokers with the given fault.
@@ -23,7 +23,7 @@ fn outcome_of(workload: Workload, fault: Fault, rate: Option<u64>, idempotent: b
         batch_bytes: ByteCount(1_050),
         warm_up: Duration::ZERO,
         length: Length::Records(1_800),
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     };
     run(&plan, &mut NoObserver).unwrap()
 }
@@ -87,7 +87,7 @@ fn a_run_whose_only_broker_dies_has_an_outcome_that_says_so() {
     let plan = Plan {
         batch_bytes: ByteCount(1_050),
         warm_up: Duration::ZERO,
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     };
 
     let outcome = run(&plan, &mut NoObserver).unwrap();

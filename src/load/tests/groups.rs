@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Outcome, Plan, Workload, run};
+use super::{NoObserver, fixed_plan, run};
+use crate::{Length, Outcome, Plan, Workload};
 use thalweg_base::ByteCount;
 
 fn outcome(fault: Fault, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outcome {
@@ -19,7 +19,7 @@ fn outcome(fault: Fault, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outc
         warm_up: Duration::ZERO,
         length: Length::Records(9_000),
         fill: ByteCount::kib(512),
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     };
     change(&mut plan);
     run(&plan, &mut NoObserver).unwrap()

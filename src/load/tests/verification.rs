@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Outcome, Plan, Verdict, Workload, run};
+use super::{NoObserver, fixed_plan, run};
+use crate::{Length, Outcome, Plan, Verdict, Workload};
 use thalweg_base::ByteCount;
 
 /// The batch at which faults are injected, late enough to be in the measurement phase.
@@ -17,7 +17,7 @@ fn plan(stub: &Stub) -> Plan {
         batch_bytes: ByteCount(1_050),
         warm_up: Duration::ZERO,
         length: Length::Records(1_800),
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     }
 }
 

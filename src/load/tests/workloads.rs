@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{
-    Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload, run, run_with_scope,
-};
+use super::{NoObserver, fixed_plan, run};
+use crate::{Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload};
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
 
@@ -17,7 +15,7 @@ fn plan(stub: &Stub) -> Plan {
         batch_bytes: ByteCount(2_000),
         warm_up: Duration::ZERO,
         length: Length::Records(6_000),
-        ..Plan::new(stub.address, "t")
+        ..fixed_plan(stub.address)
     }
 }
 
@@ -365,10 +363,11 @@ fn a_window_for_the_whole_producer_needs_fewer_connections_for_the_same_records(
         let plan = Plan {
             producers: 4,
             in_flight: 1,
+            scope,
             ..plan(&stub)
         };
 
-        let outcome = run_with_scope(&plan, scope, &mut NoObserver).unwrap();
+        let outcome = run(&plan, &mut NoObserver).unwrap();
 
         assert!(
             outcome.holds() && outcome.verdict.read >= 6_000,
@@ -388,10 +387,11 @@ fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
             rate: Some(12_000),
             linger: Duration::from_millis(1),
             length: Length::Records(360),
+            scope: WindowScope::Producer,
             ..plan(&stub)
         };
 
-        let outcome = run_with_scope(&plan, WindowScope::Producer, &mut NoObserver).unwrap();
+        let outcome = run(&plan, &mut NoObserver).unwrap();
 
         assert!(outcome.holds());
         assert_eq!(outcome.batch_records, 12);

@@ -204,20 +204,20 @@ mod tests {
 
     #[test]
     fn a_short_measurement_fills_every_cell_and_leaves_nothing_behind() {
-        let directory = std::env::temp_dir().join(format!("thalweg-probe-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).expect("a scratch directory");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let directory = scratch.path();
         let probe = DeviceProbe {
             journals: 2,
             each: Span::millis(2),
             direct: false,
         };
 
-        let found = measure(&directory, probe).expect("it can be written");
+        let found = measure(directory, probe).expect("it can be written");
 
         assert_eq!(found.rates.len(), 12);
         assert!(found.rates.iter().all(|rate| rate.bytes_per_s > 0.0));
         assert!(found.single_p50 <= found.single_p99);
         assert!(found.best() > 0.0);
-        std::fs::remove_dir(&directory).expect("it is empty again");
+        std::fs::remove_dir(directory).expect("it is empty again");
     }
 }

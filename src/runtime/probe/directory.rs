@@ -229,7 +229,9 @@ mod tests {
 
     #[test]
     fn a_directory_that_is_there_is_described_and_one_that_is_not_refused() {
-        let found = directory(&std::env::temp_dir()).expect("it is there");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+
+        let found = directory(scratch.path()).expect("it is there");
 
         assert!(!found.file_system.is_empty());
         assert!(found.free > ByteCount::mib(1));

@@ -75,7 +75,8 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
     #[test]
     #[cfg(target_endian = "little")]
     fn a_container_knows_its_gateways_and_a_machine_has_none() {
-        let root = std::env::temp_dir().join(format!("thalweg-gateway-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let root = scratch.path();
         let put = |name: &str, text: &str| {
             let path = root.join(name);
             fs::create_dir_all(path.parent().expect("below the root")).expect("a folder");
@@ -84,18 +85,17 @@ eth0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
         put("proc/net/route", ROUTES);
         put("proc/net/ipv6_route", ROUTES_V6);
 
-        let machine = container_gateways(&root);
+        let machine = container_gateways(root);
         put(".dockerenv", "");
-        let docker = container_gateways(&root);
+        let docker = container_gateways(root);
         fs::remove_file(root.join(".dockerenv")).expect("ours");
         put("run/.containerenv", "");
         put("proc/net/ipv6_route", "not a route\n");
-        let podman = container_gateways(&root);
+        let podman = container_gateways(root);
 
         let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         assert!(machine.is_empty(), "{machine:?}");
         assert_eq!(docker, [address("172.17.0.1"), address("fd00::1")]);
         assert_eq!(podman, [address("172.17.0.1")]);
-        fs::remove_dir_all(&root).expect("ours");
     }
 }

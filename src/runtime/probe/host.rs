@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_machine_is_read_from_its_files_and_what_is_missing_stays_unknown() {
-        let root = std::env::temp_dir().join(format!("thalweg-host-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let root = scratch.path();
         let put = |name: &str, text: &str| {
             let path = root.join(name);
             fs::create_dir_all(path.parent().expect("below the root")).expect("a folder");
@@ -102,14 +103,13 @@ mod tests {
         let pages = "sys/kernel/mm/transparent_hugepage/enabled";
         put(pages, "[always] madvise never\n");
 
-        let found = host(&root);
+        let found = host(root);
 
         assert_eq!(found.version(), Some((5, 4)));
         assert_eq!(found.swaps, ["/swap.img"]);
         assert_eq!(found.governors, ["powersave"]);
         assert_eq!(found.huge_pages.as_deref(), Some("always"));
         assert_eq!(found.clock_source, None);
-        fs::remove_dir_all(&root).expect("ours");
     }
 
     #[test]

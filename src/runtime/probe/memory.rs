@@ -195,50 +195,36 @@ mod tests {
     use super::*;
 
     /// A fake root directory of a host with 1000 KiB of memory.
-    struct Machine(PathBuf);
-
-    impl Machine {
-        fn with(name: &str, files: &[(&str, &str)]) -> Self {
-            let name = format!("thalweg-memory-{name}-{}", std::process::id());
-            let root = std::env::temp_dir().join(name);
-            let info = "MemTotal:  1000 kB\nMemFree:  1 kB\nMemAvailable:  500 kB\n";
-            for (name, text) in files.iter().chain(&[("proc/meminfo", info)]) {
-                let path = root.join(name);
-                fs::create_dir_all(path.parent().expect("below the root")).expect("a folder");
-                fs::write(path, text).expect("a file");
-            }
-            Self(root)
+    fn machine_with(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().expect("a scratch directory");
+        let info = "MemTotal:  1000 kB\nMemFree:  1 kB\nMemAvailable:  500 kB\n";
+        for (name, text) in files.iter().chain(&[("proc/meminfo", info)]) {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().expect("below the root")).expect("a folder");
+            fs::write(path, text).expect("a file");
         }
-    }
-
-    impl Drop for Machine {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
+        root
     }
 
     #[test]
     fn headroom_is_that_of_the_cgroup_closest_to_its_limit() {
-        let alone = Machine::with("alone", &[("proc/self/cgroup", "0::/outer/inner\n")]);
+        let alone = machine_with(&[("proc/self/cgroup", "0::/outer/inner\n")]);
         let stat = "anon 60000\ninactive_file 20000\nactive_file 5000\n";
-        let within = Machine::with(
-            "within",
-            &[
-                ("proc/self/cgroup", "0::/outer/inner\n"),
-                ("sys/fs/cgroup/outer/memory.max", "100000\n"),
-                ("sys/fs/cgroup/outer/memory.high", "max\n"),
-                ("sys/fs/cgroup/outer/memory.current", "90000\n"),
-                ("sys/fs/cgroup/outer/memory.stat", stat),
-                ("sys/fs/cgroup/outer/inner/memory.max", "max\n"),
-            ],
-        );
+        let within = machine_with(&[
+            ("proc/self/cgroup", "0::/outer/inner\n"),
+            ("sys/fs/cgroup/outer/memory.max", "100000\n"),
+            ("sys/fs/cgroup/outer/memory.high", "max\n"),
+            ("sys/fs/cgroup/outer/memory.current", "90000\n"),
+            ("sys/fs/cgroup/outer/memory.stat", stat),
+            ("sys/fs/cgroup/outer/inner/memory.max", "max\n"),
+        ]);
 
         let (left, total) = (500 << 10, 1000 << 10);
-        assert_eq!(headroom(&alone.0), Some(Headroom { left, total }));
-        assert_eq!(memory_below(&alone.0).cgroup_limit, None);
+        assert_eq!(headroom(alone.path()), Some(Headroom { left, total }));
+        assert_eq!(memory_below(alone.path()).cgroup_limit, None);
         let (left, total) = (35_000, 100_000);
-        assert_eq!(headroom(&within.0), Some(Headroom { left, total }));
-        assert_eq!(memory_below(&within.0).cgroup_limit, Some(100_000));
+        assert_eq!(headroom(within.path()), Some(Headroom { left, total }));
+        assert_eq!(memory_below(within.path()).cgroup_limit, Some(100_000));
     }
 
     #[test]
@@ -257,9 +243,13 @@ mod tests {
                 ("sys/fs/cgroup/pod/box/memory.high", container.1),
                 ("sys/fs/cgroup/pod/box/memory.current", "50000\n"),
             ];
-            let machine = Machine::with("version-2", &files);
-            assert_eq!(memory_below(&machine.0).cgroup_limit, limit, "{files:?}");
-            let left = headroom(&machine.0).map(|it| it.left);
+            let machine = machine_with(&files);
+            assert_eq!(
+                memory_below(machine.path()).cgroup_limit,
+                limit,
+                "{files:?}"
+            );
+            let left = headroom(machine.path()).map(|it| it.left);
             assert_eq!(left, Some(limit.map_or(500 << 10, |it| it - 50_000)));
         };
         let none = ("max\n", "max\n");
@@ -275,30 +265,27 @@ mod tests {
 
     #[test]
     fn a_cgroup_of_version_1_counts_those_below_it_and_their_files() {
-        let machine = Machine::with(
-            "version-1",
-            &[
-                (
-                    "proc/self/cgroup",
-                    "9:memory:/pod/box\n4:cpu,cpuacct:/pod\n",
-                ),
-                (
-                    "sys/fs/cgroup/memory/memory.limit_in_bytes",
-                    "9223372036854771712\n",
-                ),
-                ("sys/fs/cgroup/memory/pod/memory.limit_in_bytes", "100000\n"),
-                ("sys/fs/cgroup/memory/pod/memory.usage_in_bytes", "90000\n"),
-                (
-                    "sys/fs/cgroup/memory/pod/memory.stat",
-                    "inactive_file 0\nactive_file 0\nhierarchical_memory_limit 100000\n\
+        let machine = machine_with(&[
+            (
+                "proc/self/cgroup",
+                "9:memory:/pod/box\n4:cpu,cpuacct:/pod\n",
+            ),
+            (
+                "sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            ("sys/fs/cgroup/memory/pod/memory.limit_in_bytes", "100000\n"),
+            ("sys/fs/cgroup/memory/pod/memory.usage_in_bytes", "90000\n"),
+            (
+                "sys/fs/cgroup/memory/pod/memory.stat",
+                "inactive_file 0\nactive_file 0\nhierarchical_memory_limit 100000\n\
                      total_inactive_file 20000\ntotal_active_file 5000\n",
-                ),
-            ],
-        );
+            ),
+        ]);
 
         let (left, total) = (35_000, 100_000);
-        assert_eq!(headroom(&machine.0), Some(Headroom { left, total }));
-        assert_eq!(memory_below(&machine.0).cgroup_limit, Some(100_000));
+        assert_eq!(headroom(machine.path()), Some(Headroom { left, total }));
+        assert_eq!(memory_below(machine.path()).cgroup_limit, Some(100_000));
     }
 
     #[test]
@@ -322,9 +309,9 @@ mod tests {
                 "300\n",
             ),
         ];
-        let machine = Machine::with("sockets", &files);
+        let machine = machine_with(&files);
 
-        let cgroups = SocketCgroup::all(&machine.0);
+        let cgroups = SocketCgroup::all(machine.path());
 
         let (left, total) = (100, 1000);
         let expected = SocketUsage {

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_disk_is_read_from_its_files() {
-        let root = std::env::temp_dir().join(format!("thalweg-queue-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let root = scratch.path();
         let folder = root.join("sys/block/sdx/queue");
         fs::create_dir_all(&folder).expect("a folder");
         for (name, text) in [
@@ -109,29 +110,27 @@ mod tests {
             fs::write(folder.join(name), text).expect("a file");
         }
 
-        let found = queue(&root, "sdx");
+        let found = queue(root, "sdx");
 
         assert_eq!(found.scheduler.as_deref(), Some("bfq"));
         assert_eq!(found.rotational, Some(false));
         assert_eq!(found.write_cache.as_deref(), Some("write back"));
         assert!(!found.discards);
-        assert_eq!(queue(&root, "sdy"), QueueFinding::default());
-        fs::remove_dir_all(&root).expect("ours");
+        assert_eq!(queue(root, "sdy"), QueueFinding::default());
     }
 
     #[test]
     fn a_file_that_was_copied_without_its_zeroes_has_holes() {
-        let folder = std::env::temp_dir().join(format!("thalweg-holes-{}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a folder");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let folder = scratch.path();
         fs::write(folder.join("00000001.journal"), vec![7; 8192]).expect("a file");
         let sparse = fs::File::create(folder.join("00000002.journal")).expect("a file");
         sparse.set_len(1 << 20).expect("a hole");
         fs::write(folder.join("lock"), "").expect("a file");
 
-        let found = prepared(&folder);
+        let found = prepared(folder);
 
         assert_eq!((found.files, found.with_holes), (2, 1));
         assert_eq!(found.bytes, ByteCount((1 << 20) + 8192));
-        fs::remove_dir_all(&folder).expect("ours");
     }
 }

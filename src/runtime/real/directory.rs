@@ -212,7 +212,7 @@ mod tests {
     fn overlapping_reads_return_their_own_bytes_or_errors_in_order() {
         let scratch = Scratch::new();
         let mut directory =
-            FileDirectory::open(&scratch.0, BlockPool::default(), true).expect("ours");
+            FileDirectory::open(scratch.path(), BlockPool::default(), true).expect("ours");
         for number in (0..40).filter(|it| *it != 7) {
             let data = Bytes::from(vec![number; 4_096]);
             (directory.write(FileId(number.into()), Position(4_096), &data)).expect("space");

@@ -281,7 +281,7 @@ mod tests {
     fn a_removed_segment_takes_one_flush_or_with_discards_one_for_four_mib() {
         for (step_bytes, expected) in [(TRUNCATE_STEP_BYTES, 1), (DISCARD_STEP_BYTES, 32)] {
             let scratch = Scratch::new();
-            let mut directory = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
+            let mut directory = ShardDirectory::open(scratch.path(), true, 8).expect("a directory");
             directory.step_bytes = step_bytes;
             let file = FileId(1);
             let opened = directory.open_file(file, true).expect("a file");
@@ -301,10 +301,10 @@ mod tests {
     #[test]
     fn another_directory_that_takes_the_path_is_not_touched() {
         let scratch = Scratch::new();
-        let (path, file) = (scratch.0.join("shard"), FileId(1));
+        let (path, file) = (scratch.path().join("shard"), FileId(1));
         std::fs::create_dir(&path).expect("a directory");
         let directory = ShardDirectory::open(&path, true, 8).expect("it exists");
-        std::fs::rename(&path, scratch.0.join("renamed")).expect("ours");
+        std::fs::rename(&path, scratch.path().join("renamed")).expect("ours");
         std::fs::create_dir(&path).expect("a directory");
         std::fs::write(path.join(file.name()), "records").expect("a file");
 
@@ -319,9 +319,9 @@ mod tests {
     #[test]
     fn a_file_that_was_added_after_the_opening_is_not_prepared() {
         let scratch = Scratch::new();
-        let path = |number| scratch.0.join(FileId(number).name());
+        let path = |number| scratch.path().join(FileId(number).name());
         std::fs::write(path(1), "spare").expect("a file");
-        let directory = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
+        let directory = ShardDirectory::open(scratch.path(), true, 8).expect("a directory");
         std::fs::write(path(2), "records").expect("a file");
 
         let prepared = [1, 2, 3, 3].map(|it| directory.prepare(FileId(it), ByteCount(4096)));

@@ -139,7 +139,8 @@ mod tests {
 
     /// Returns a shard with 8 descriptors that has opened `count` files, and its helper's jobs.
     fn after_opening(scratch: &Scratch, count: u32) -> (OpenFiles, Receiver<Job>) {
-        let directory = Arc::new(ShardDirectory::open(&scratch.0, true, 8).expect("a directory"));
+        let directory =
+            Arc::new(ShardDirectory::open(scratch.path(), true, 8).expect("a directory"));
         let (jobs, received) = channel();
         let helper = Helper {
             local: 0,

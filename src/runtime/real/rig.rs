@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::path::Path;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
 
 use super::{
     Config, Driver, FileDirectory, Listeners, ShardHome, Stats, Stopper, ZeroCopyMode, run_with,
@@ -24,23 +25,22 @@ use thalweg_base::{ShardId, Span};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A temporary directory on a real file system, removed on drop.
-pub struct Scratch(pub PathBuf);
+pub struct Scratch(TempDir);
 
 impl Scratch {
     /// Creates the directory.
     #[expect(clippy::new_without_default, reason = "it has a side effect")]
     pub fn new() -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("thalweg-runtime-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).expect("a scratch directory");
-        Self(path)
+        Self(tempfile::tempdir().expect("a scratch directory"))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
     }
 
     pub fn homes(&self, shards: u16) -> Vec<ShardHome> {
         let home = |number| {
-            let directory = self.0.join(format!("shard-{number}"));
+            let directory = self.path().join(format!("shard-{number}"));
             std::fs::create_dir_all(&directory).expect("a shard's directory");
             ShardHome {
                 shard: ShardId(number),
@@ -48,12 +48,6 @@ impl Scratch {
             }
         };
         (0..shards).map(home).collect()
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use thalweg_base::Quoted;
 
@@ -16,6 +17,13 @@ use crate::limits::{
     SCHEMA_WITH_REFERENCES_BYTES_MAX, SUBJECT_BYTES_MAX,
 };
 use crate::schema::{Format, Schema};
+
+/// What is encoded in a segment of a path: all but the unreserved characters of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// What is looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -184,7 +192,7 @@ impl<'a> Lookup<'a> {
         if matches!(subject, "" | "." | "..") {
             return Err(self.unusable(&format!("it refers to the subject {}", Quoted(subject))));
         }
-        Ok(escape(subject))
+        Ok(utf8_percent_encode(subject, RESERVED).to_string())
     }
 
     fn send(&self, path: &str, what: &str) -> Result<Response, DecodeError> {
@@ -243,13 +251,4 @@ fn is_not_registered(body: &[u8]) -> bool {
         error_code: u32,
     }
     serde_json::from_slice(body).is_ok_and(|it: Refusal| it.error_code != 404)
-}
-
-/// Percent-encodes one segment of a path.
-fn escape(segment: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    segment.bytes().map(escape).collect()
 }

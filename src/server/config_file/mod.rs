@@ -134,12 +134,12 @@ pub fn read(
 type Notes = Vec<(Position, String)>;
 
 fn read_toml(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
-    let entries = toml_file::parse(text::utf_8(bytes)?)?;
+    let entries = toml_file::parse(&text::unicode(bytes)?)?;
     Ok((entries, Vec::new()))
 }
 
 fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
-    let text = text::utf_8_or_latin_1(bytes)?;
+    let text = text::unicode_or_latin_1(bytes)?;
     let entries = parse_properties(&text.content)?;
     // Warn only about values: the encoding of comments does not matter.
     let foreign = entries

@@ -154,15 +154,13 @@ mod tests {
     use super::*;
 
     /// A temporary directory with the given entries; names that end in a slash are directories.
-    struct Volume(PathBuf);
+    struct Volume(tempfile::TempDir);
 
     impl Volume {
-        fn with(name: &str, entries: &[&str]) -> Self {
-            let path = format!("thalweg-foreign-{name}-{}", std::process::id());
-            let path = std::env::temp_dir().join(path);
-            fs::create_dir_all(&path).expect("a directory");
+        fn with(entries: &[&str]) -> Self {
+            let root = tempfile::tempdir().expect("a scratch directory");
             for entry in entries {
-                let entry = path.join(entry);
+                let entry = root.path().join(entry);
                 fs::create_dir_all(entry.parent().expect("below")).expect("a folder");
                 if entry.to_string_lossy().ends_with('/') {
                     fs::create_dir_all(&entry).expect("a folder")
@@ -170,18 +168,12 @@ mod tests {
                     fs::write(&entry, "words").expect("a file")
                 }
             }
-            Self(path)
+            Self(root)
         }
 
         fn check(&self) -> Result<Vec<String>, String> {
-            let checked = check(std::slice::from_ref(&self.0), None);
+            let checked = check(&[self.0.path().to_owned()], None);
             checked.map_err(|failure| failure.message)
-        }
-    }
-
-    impl Drop for Volume {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
         }
     }
 
@@ -193,9 +185,9 @@ mod tests {
             ".hidden",
             "$RECYCLE.BIN/a",
         ];
-        let volume = Volume::with("marks", &marks);
-        fs::write(volume.0.join("MOUNTED"), "").expect("a sign");
-        let early = Volume::with("early", &["lock", "manifest.toml.new", "shard-0/"]);
+        let volume = Volume::with(&marks);
+        fs::write(volume.0.path().join("MOUNTED"), "").expect("a sign");
+        let early = Volume::with(&["lock", "manifest.toml.new", "shard-0/"]);
 
         assert_eq!(volume.check(), Ok(Vec::new()));
         assert_eq!(early.check(), Ok(Vec::new()));
@@ -210,30 +202,30 @@ mod tests {
             &["recovery-point-offset-checkpoint"],
             &["shard-0/partition.metadata"],
         ] {
-            let volume = Volume::with("kafka", files);
+            let volume = Volume::with(files);
 
             let refusal = volume.check().expect_err("Kafka's");
 
             assert!(refusal.contains("holds data of Kafka ("), "{refusal}");
-            let instead = format!("such as {}-thalweg", volume.0.display());
+            let instead = format!("such as {}-thalweg", volume.0.path().display());
             assert!(refusal.ends_with(&instead), "{refusal}");
         }
     }
 
     #[test]
     fn foreign_files_are_rejected_only_in_a_new_data_directory() {
-        let volume = Volume::with("others", &["a", "b.toml", "c/d", "e", "f"]);
-        let config = Volume::with("config", &["broker.toml"]);
-        let config_path = config.0.join("broker.toml");
+        let volume = Volume::with(&["a", "b.toml", "c/d", "e", "f"]);
+        let config = Volume::with(&["broker.toml"]);
+        let config_path = config.0.path().join("broker.toml");
 
         let refusal = volume.check().expect_err("somebody's");
-        let alone = check(std::slice::from_ref(&config.0), Some(&config_path));
-        fs::write(volume.0.join("manifest.toml"), "{}").expect("a file");
+        let alone = check(&[config.0.path().to_owned()], Some(&config_path));
+        fs::write(volume.0.path().join("manifest.toml"), "{}").expect("a file");
 
         assert!(refusal.contains("(a, b.toml, c and 2 more)"), "{refusal}");
         assert_eq!(alone, Ok(Vec::new()));
         assert_eq!(volume.check(), Ok(Vec::new()));
-        fs::write(volume.0.join("meta.properties"), "").expect("a file");
+        fs::write(volume.0.path().join("meta.properties"), "").expect("a file");
         let notes = volume.check().expect("it was ours before");
         assert!(
             notes[0].contains("files of Kafka, too (meta.properties)"),

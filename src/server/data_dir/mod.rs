@@ -540,7 +540,8 @@ mod tests {
 
     #[test]
     fn removing_a_data_directory_keeps_unrelated_files() {
-        let path = std::env::temp_dir().join(format!("thalweg-data-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("data");
         let open = || DataDir::open(std::slice::from_ref(&path), wanted_of(1));
 
         open().expect("enough free space").remove();
@@ -552,13 +553,12 @@ mod tests {
         let left = fs::read_dir(&path).expect("it stays");
         let left: Vec<_> = left.flatten().map(|entry| entry.file_name()).collect();
         assert_eq!(left, ["notes"]);
-
-        fs::remove_dir_all(&path).expect("ours");
     }
 
     #[test]
     fn a_new_shard_overwrites_no_data_and_a_shard_renamed_by_kafka_is_reported() {
-        let path = std::env::temp_dir().join(format!("thalweg-disks-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("data");
         let disks = [path.join("a"), path.join("b")];
         let open = || {
             let opened = DataDir::open(&disks, wanted_of(2));
@@ -578,7 +578,5 @@ mod tests {
             refusal.contains("renamed it to shard-1.0123-stray"),
             "{refusal}"
         );
-
-        fs::remove_dir_all(&path).expect("ours");
     }
 }

@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn only_a_default_that_an_earlier_release_has_remembered_outlasts_its_key() {
-        let path = std::env::temp_dir().join(format!("thalweg-omitted-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("data");
         let wanted = Wanted {
             node: None,
             cluster_id: None,
@@ -264,6 +265,5 @@ mod tests {
             assert_eq!(shown.concat(), expected, "{given}");
             assert_eq!(notes.expect("it starts").len(), note_count, "{given}");
         }
-        fs::remove_dir_all(&path).expect("ours");
     }
 }

@@ -334,8 +334,8 @@ mod tests {
     fn a_missing_secret_is_a_problem_only_where_the_broker_needs_one() {
         let bound = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
         let [one, two, listen] = bound.map(|it| it.local_addr().expect("it is bound").port());
-        let name = format!("thalweg-doctor-{}.properties", std::process::id());
-        let file = std::env::temp_dir().join(name);
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let file = scratch.path().join("server.properties");
         let state = |protocol: &str| {
             // `127.1` is loopback to the resolver, but counts as the name of another machine.
             let text = format!(
@@ -358,6 +358,5 @@ mod tests {
 
         assert_eq!(state("PLAINTEXT"), Some(State::Advice));
         assert_eq!(state("SSL"), Some(State::Problem));
-        std::fs::remove_file(&file).expect("ours");
     }
 }

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use percent_encoding::percent_decode_str;
 use thalweg_admin::BrokerConfig;
 use thalweg_base::failure::Failure;
 use thalweg_schema::{RESPONSE_BYTES_MAX, Registry, Response, Transport};
 use thalweg_tls::TlsSettings;
 use ureq::Agent;
-use ureq::http::Uri;
+use url::Position;
 
+use super::parse_url;
 use crate::security::http::agent;
 
 /// The key of `USER:PASSWORD`, as in Confluent's clients.
@@ -40,8 +42,7 @@ struct HttpTransport {
 /// # Errors
 /// A URL or a setting is invalid. The message contains no password.
 pub fn open(urls: &str, setting: &dyn Fn(&str) -> Option<String>) -> Result<Arc<Registry>, String> {
-    let parsed: Option<Vec<_>> = split_urls(urls).into_iter().map(parse_url).collect();
-    let parsed = parsed.ok_or(
+    let parsed = parse_servers(urls).ok_or(
         "expected one URL, such as http://localhost:8081 or https://USER:PASSWORD@HOST/PATH, with \
          special characters percent-encoded, or several with commas between them",
     )?;
@@ -73,20 +74,6 @@ fn authorization(
         )),
         (None, None) => Ok(None),
     }
-}
-
-/// Splits a list of URLs. A comma in a password has no scheme after it.
-fn split_urls(text: &str) -> Vec<&str> {
-    let (mut urls, mut start) = (Vec::new(), 0);
-    for (at, _) in text.match_indices(',') {
-        let next = text[at + 1..].trim_start().to_ascii_lowercase();
-        if next.starts_with("http://") || next.starts_with("https://") || !next.contains('@') {
-            urls.push(&text[start..at]);
-            start = at + 1;
-        }
-    }
-    urls.push(&text[start..]);
-    urls
 }
 
 /// Returns the console's registry, if one is configured.
@@ -153,37 +140,57 @@ fn explain(error: ureq::Error) -> String {
     }
 }
 
-/// Splits `USER:PASSWORD` off a URL. `HOST:PORT` alone means HTTP.
-fn parse_url(text: &str) -> Option<(String, Option<Vec<u8>>)> {
-    let (scheme, rest) = text
-        .trim()
-        .split_once("://")
-        .unwrap_or(("http", text.trim()));
-    let (user_info, rest) = match rest.rsplit_once('@') {
-        Some((user_info, _)) if user_info.contains('/') => return None,
-        Some((user_info, rest)) => (Some(percent_decode(user_info)?), rest),
-        None => (None, rest),
+/// Parses a list of URLs, and splits `USER:PASSWORD` off each.
+///
+/// A password with an unencoded `,`, `/`, `?` or `#` is rejected, because its parts would be sent
+/// as the name of a host or as a path.
+fn parse_servers(list: &str) -> Option<Vec<(String, Option<Vec<u8>>)>> {
+    let parse = |(index, text): (usize, &str)| {
+        let url = parse_url(text)?;
+        let follows_comma = index > 0 && text.contains('@') && !text.contains("://");
+        if follows_comma || url.path().contains('@') || !url[Position::AfterPath..].is_empty() {
+            return None;
+        }
+        let login = &url[Position::BeforeUsername..Position::AfterPassword];
+        let mut login = Vec::from_iter(percent_decode_str(login));
+        // `Url` drops the colon before an empty password.
+        if url.password().is_none() && text.contains(":@") {
+            login.push(b':');
+        }
+        let login = Some(login).filter(|it| !it.is_empty());
+        let server = url[Position::BeforeHost..].trim_end_matches('/');
+        Some((format!("{}://{server}", url.scheme()), login))
     };
-    let url = format!(
-        "{}://{}",
-        scheme.to_ascii_lowercase(),
-        rest.trim_end_matches('/')
-    );
-    let uri: Uri = url.parse().ok()?;
-    let is_valid = matches!(uri.scheme_str()?, "http" | "https")
-        && !uri.host()?.is_empty()
-        && (uri.port().is_some() || uri.authority()?.as_str() == uri.host()?)
-        && !rest.contains([',', '?', '#']);
-    is_valid.then_some((url, user_info))
+    list.split(',').enumerate().map(parse).collect()
 }
 
-fn percent_decode(text: &str) -> Option<Vec<u8>> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_login_is_split_off_each_url_and_decoded() {
+        for (list, url, login) in [
+            ("host:8081", "http://host:8081", None),
+            ("a, HTTPS://[::1]:8/api/", "https://[::1]:8/api", None),
+            ("me:a%2Cb%2F@c:d@host", "http://host", Some("me:a,b/@c:d")),
+            ("a,https://key:@host", "https://host", Some("key:")),
+            ("https://token@host", "https://host", Some("token")),
+        ] {
+            let last = parse_servers(list).expect(list).pop();
+
+            assert_eq!(last, Some((url.to_owned(), login.map(Vec::from))));
+        }
     }
-    Some(bytes)
+
+    #[test]
+    fn an_invalid_url_or_an_unencoded_separator_in_a_password_is_rejected() {
+        for separator in [',', '/', '?', '#'] {
+            let list = format!("https://me:12{separator}a:b@host");
+            assert_eq!(parse_servers(&list), None, "{list}");
+        }
+        for list in ["", "a,", "file:///schemas", "http://host:1x", "host?a=b"] {
+            assert_eq!(parse_servers(list), None, "{list}");
+        }
+    }
 }

@@ -170,11 +170,11 @@ mod tests {
 
     #[test]
     fn a_placeholder_is_accepted_only_during_a_rotation_to_a_real_secret() {
-        let path = std::env::temp_dir().join(format!("thalweg-template-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("secret");
         let read = |content: &str| {
             std::fs::write(&path, content).expect("a file");
             let secrets = crate::peers::secrets(path.to_str(), &[]);
-            std::fs::remove_file(&path).expect("ours");
             secrets.map(|it| it.warning())
         };
         let (template, real) = ("prod-${hunter2}-secret", "sixteen letters!");

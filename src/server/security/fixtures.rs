@@ -1,9 +1,9 @@
 //! Helpers of the tests of this module.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use tempfile::TempDir;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::listeners::static_listeners;
 use thalweg_tls::authority::Authority;
@@ -14,18 +14,15 @@ use crate::config_file;
 pub const DAY: Duration = Duration::from_secs(86_400);
 
 /// A temporary directory that is removed on drop.
-pub struct Scratch(PathBuf);
+pub struct Scratch(TempDir);
 
 impl Scratch {
     pub fn new(name: &str) -> Self {
-        let name = format!("thalweg-security-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).expect("a directory");
-        Self(path)
+        Self(TempDir::with_prefix(format!("thalweg-{name}-")).expect("a scratch directory"))
     }
 
     pub fn path(&self, name: &str) -> String {
-        self.0.join(name).display().to_string()
+        self.0.path().join(name).display().to_string()
     }
 
     /// Writes a file that only its owner can read, and returns its path.
@@ -43,12 +40,6 @@ impl Scratch {
         let keys = self.write("keys.pem", &(issued.key_pem + &issued.certificate_pem));
         let trusted = self.write("ca.pem", &authority.certificate_pem());
         format!("ssl.keystore.location={keys}\nssl.truststore.location={trusted}\n")
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 

@@ -3,6 +3,7 @@
 use thalweg_access::jaas::{self, LoginModule};
 use thalweg_access::sasl::{Mechanism, SaslConfig};
 use thalweg_base::Quoted;
+use thalweg_client::properties::text;
 
 use super::keys::{JAAS_CONFIG, Keys, value};
 use super::oauth;
@@ -121,7 +122,9 @@ fn login_modules(keys: Keys<'_>) -> Result<Vec<LoginModule>, String> {
 /// Reads a listener's section of the JAAS file: `name.KafkaServer`, else `KafkaServer`. Its
 /// placeholders are replaced by the system properties of `KAFKA_OPTS`.
 fn section(path: &str, listener: &str) -> Result<Vec<LoginModule>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let text =
+        text::unicode(&bytes).map_err(|it| format!("line {}: {}", it.at.line, it.message))?;
     let mut sections = jaas::parse_file(&text).map_err(|error| error.to_string())?;
     let prefixed = format!("{}.{SECTION}", listener.to_ascii_lowercase());
     let found = sections.remove(&prefixed).or(sections.remove(SECTION));

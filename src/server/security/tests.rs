@@ -69,7 +69,14 @@ fn jaas_comes_from_the_key_else_from_the_listeners_section_else_from_the_general
          b.KafkaServer {{ {PLAIN_MODULE} username=\"no\" user_section=\"x\"; }};\n\
          Client {{ org.apache.zookeeper.server.auth.DigestLoginModule required; }};"
     );
-    let file = format!("{JAAS_FILE}={}\n", scratch.write("jaas.conf", &sections));
+    // Windows PowerShell saves UTF-16.
+    let (path, marked) = (
+        scratch.write("jaas.conf", ""),
+        format!("\u{feff}{sections}"),
+    );
+    let utf_16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&path, utf_16).expect("a file");
+    let file = format!("{JAAS_FILE}={path}\n");
     let key = format!("listener.name.b.plain.sasl.jaas.config={PLAIN_MODULE} user_key=\"x\";");
     let users = |more: String| {
         let security = load(&format!("{TWO_WITH_SASL}{more}")).expect("valid");

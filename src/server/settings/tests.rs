@@ -130,8 +130,8 @@ fn invalid_settings_are_rejected_with_a_hint() {
 
 #[test]
 fn an_invalid_address_or_directory_is_reported_with_its_file_position() {
-    let name = format!("thalweg-settings-{}.properties", std::process::id());
-    let file = std::env::temp_dir().join(name);
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let file = scratch.path().join("server.properties");
     let flags = ["--config", file.to_str().expect("a name")];
     for (text, expected) in [
         ("\nlisteners=nowhere\n", "HOST:PORT"),
@@ -158,7 +158,6 @@ fn an_invalid_address_or_directory_is_reported_with_its_file_position() {
         "{}",
         failure.message
     );
-    std::fs::remove_file(&file).expect("ours");
 }
 
 #[test]

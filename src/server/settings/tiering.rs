@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_buckets_directory_is_closed_to_other_users_unless_it_has_other_uses() {
-        let path = std::env::temp_dir().join(format!("thalweg-bucket-{}", std::process::id()));
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("bucket");
         let prepare = || {
             let is_ok = create_private(&path).is_ok();
             let mode = fs::metadata(&path).expect("it exists").permissions().mode();
@@ -197,7 +198,6 @@ mod tests {
 
             assert_eq!(prepare(), expected, "{entry}");
         }
-        fs::remove_dir_all(&path).expect("ours");
     }
 
     #[test]

@@ -82,8 +82,8 @@ mod tests {
 
     #[test]
     fn a_volume_is_used_unless_the_images_directory_has_data() {
-        let path = std::env::temp_dir().join(format!("thalweg-volumes-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a directory");
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path();
         std::fs::write(path.join("manifest.toml"), "").expect("a file");
         let used = path.to_str().expect("text");
 
@@ -92,6 +92,5 @@ mod tests {
         assert_eq!(choose("/no/own", &["/no/a", used]), (used, None));
         let (chosen, note) = choose(used, &["/no/a"]);
         assert!(chosen == used && note.is_some_and(|it| it.contains("move it there")));
-        std::fs::remove_dir_all(&path).expect("ours");
     }
 }

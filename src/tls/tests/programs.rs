@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::Command;
 
-pub struct Workspace(PathBuf);
+use tempfile::TempDir;
+
+pub struct Workspace(TempDir);
 
 impl Workspace {
     /// Creates the directory, or reports the test as skipped if a program is missing. The report is
@@ -26,20 +27,16 @@ impl Workspace {
             }
             return None;
         }
-        let name = format!(
-            "thalweg-tls-{}-{}",
-            test.replace(' ', "-"),
-            std::process::id()
-        );
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory).expect("a scratch directory");
-        Some(Self(directory))
+        Some(Self(tempfile::tempdir().expect("a scratch directory")))
     }
 
     /// Runs a command line of the shell, and returns its output.
     pub fn run(&self, line: &str) -> Vec<u8> {
         let mut command = Command::new("sh");
-        let output = command.args(["-ec", line]).current_dir(&self.0).output();
+        let output = command
+            .args(["-ec", line])
+            .current_dir(self.0.path())
+            .output();
         let output = output.expect("there is a shell");
         let printed =
             String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
@@ -48,20 +45,14 @@ impl Workspace {
     }
 
     pub fn path(&self, name: &str) -> String {
-        self.0.join(name).display().to_string()
+        self.0.path().join(name).display().to_string()
     }
 
     pub fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.0.join(name)).expect(name)
+        fs::read(self.0.path().join(name)).expect(name)
     }
 
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        fs::write(self.0.join(name), content).expect(name);
-    }
-}
-
-impl Drop for Workspace {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        fs::write(self.0.path().join(name), content).expect(name);
     }
 }

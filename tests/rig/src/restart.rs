@@ -10,8 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use thalweg_base::ByteCount;
+use thalweg_client::Connector;
 use thalweg_load::admin::Admin;
-use thalweg_load::{Length, Observer, Plan, run};
+use thalweg_load::{Batching, Length, Observer, Plan, run};
 
 use crate::broker::{Broker, Recipe};
 use crate::campaign::Failure;
@@ -110,7 +111,8 @@ fn start(
     let mut broker = recipe.start(dir, cores).map_err(Failure::Setup)?;
     loop {
         // The broker listens during recovery, but responds only afterwards.
-        let response = Admin::connect(broker.address).and_then(|mut admin| admin.brokers());
+        let response = Admin::connect(broker.address, &Connector::plaintext())
+            .and_then(|mut admin| admin.brokers());
         let took = started.elapsed();
         match response {
             Ok(_) if took <= limit => return Ok((broker, took)),
@@ -148,6 +150,7 @@ fn load(broker: &Broker, config: RestartConfig) -> Result<(), Failure> {
         plan.partitions = partitions;
         plan.record_bytes = RECORD_BYTES.into();
         plan.batch_bytes = BATCH_BYTES;
+        plan.batching = Batching::Fixed;
         plan.request_batches = REQUEST_BATCHES.min(partitions);
         plan.warm_up = Duration::ZERO;
         // Keep responses small, so that they do not inflate the measured memory per partition.
@@ -156,7 +159,7 @@ fn load(broker: &Broker, config: RestartConfig) -> Result<(), Failure> {
         plan.seed = u64::from(number);
         let records = BATCH_BYTES.0 / (RECORD_BYTES.0 + 9);
         plan.length = Length::Records(u64::from(partitions) * u64::from(config.batches) * records);
-        match run(&plan, &mut Quiet) {
+        match run(&plan, &Connector::plaintext(), &mut Quiet) {
             Ok(outcome) if outcome.holds() => Ok(()),
             Ok(outcome) => Err(format!("{:?} {:?}", outcome.verdict, outcome.failure)),
             Err(error) => Err(error.to_string()),
@@ -177,7 +180,8 @@ fn load(broker: &Broker, config: RestartConfig) -> Result<(), Failure> {
 fn snapshot(broker: &Broker, config: RestartConfig) -> Result<Vec<TopicSnapshot>, Failure> {
     let topics = (0..config.topics).map(|number| {
         let partitions = partitions_of(config, number);
-        let mut admin = Admin::connect(broker.address).map_err(|e| e.to_string())?;
+        let mut admin =
+            Admin::connect(broker.address, &Connector::plaintext()).map_err(|e| e.to_string())?;
         let ends = admin.ends(&topic(number), partitions);
         let ends = ends.map_err(|e| e.to_string())?;
         let mut connection =

@@ -1,4 +1,6 @@
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
 
 use super::*;
 use crate::comparison::CLIENT_CPU;
@@ -8,13 +10,15 @@ fn committed() -> PathBuf {
 }
 
 /// A temporary directory, removed on drop.
-struct Scratch(PathBuf);
+struct Scratch(TempDir);
 
 impl Scratch {
-    fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("loadgen-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        Self(folder)
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
     }
 
     /// Copies a preset's JSON from `tests/runs` into the directory, after applying `change`.
@@ -29,13 +33,7 @@ impl Scratch {
         let text = fs::read_to_string(file).unwrap();
         let mut json = serde_json::from_str(&text).unwrap();
         change(&mut json);
-        fs::write(self.0.join(name), json.to_string()).unwrap();
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        fs::write(self.path().join(name), json.to_string()).unwrap();
     }
 }
 
@@ -103,11 +101,11 @@ fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
 
 #[test]
 fn a_preset_about_latency_shows_percentiles_and_another_shows_rates() {
-    let scratch = Scratch::new("page-shape");
+    let scratch = Scratch::new();
     scratch.add("one-in-flight", |_| {});
     scratch.add("bulk", |_| {});
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     assert!(page.contains("| one-in-flight | p50 us |"), "{page}");
     assert!(page.contains("| bulk | records/s |"), "{page}");
@@ -115,7 +113,7 @@ fn a_preset_about_latency_shows_percentiles_and_another_shows_rates() {
 
 #[test]
 fn rerunning_a_preset_updates_only_its_rows_and_date() {
-    let scratch = Scratch::new("page-again");
+    let scratch = Scratch::new();
     scratch.add("bulk", |_| {});
     scratch.add("groups", |json| {
         json["date"] = "2031-01-01 10:00 UTC".into();
@@ -128,10 +126,10 @@ fn rerunning_a_preset_updates_only_its_rows_and_date() {
             report["consumed"]["records_per_second"] = 1_234_567.0.into();
         }
     });
-    fs::write(scratch.0.join("groups.md"), "Run again on a whim.\n").unwrap();
-    fs::write(scratch.0.join("groups-throughput.svg"), "").unwrap();
+    fs::write(scratch.path().join("groups.md"), "Run again on a whim.\n").unwrap();
+    fs::write(scratch.path().join("groups-throughput.svg"), "").unwrap();
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     let rows = |name: &str| page.contains(&format!("| {name} | records/s |"));
     assert!(rows("bulk") && rows("groups") && !rows("soak"), "{page}");
@@ -151,13 +149,13 @@ fn rerunning_a_preset_updates_only_its_rows_and_date() {
 
 #[test]
 fn the_page_links_only_charts_that_exist() {
-    let scratch = Scratch::new("page-links");
+    let scratch = Scratch::new();
     scratch.add("bulk", |_| {});
     for file in ["bulk-latency.svg", "latency-sweep.txt"] {
-        fs::write(scratch.0.join(file), "").unwrap();
+        fs::write(scratch.path().join(file), "").unwrap();
     }
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     let charts: Vec<_> = page.lines().filter(|it| it.contains(".svg")).collect();
     assert_eq!(charts, ["![latency](bulk-latency.svg)"]);
@@ -165,7 +163,7 @@ fn the_page_links_only_charts_that_exist() {
 
 #[test]
 fn a_failed_run_is_shown_and_its_broker_has_no_figures() {
-    let scratch = Scratch::new("page-liar");
+    let scratch = Scratch::new();
     scratch.add("bulk", |json| {
         let reports = json["reports"].as_array_mut().unwrap();
         let lies = reports.iter_mut().find(|it| it["broker_name"] == "kafka");
@@ -175,7 +173,7 @@ fn a_failed_run_is_shown_and_its_broker_has_no_figures() {
         json["troubles"] = vec!["kafka: nobody answers"].into();
     });
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     assert!(page.contains("| preset | | Thalweg |\n"), "{page}");
     assert!(page.contains("lost 7, duplicated 0"), "{page}");
@@ -187,7 +185,7 @@ fn a_failed_run_is_shown_and_its_broker_has_no_figures() {
 
 #[test]
 fn a_round_that_is_missing_does_not_shift_the_others() {
-    let scratch = Scratch::new("page-round");
+    let scratch = Scratch::new();
     scratch.add("bulk", |json| {
         let reports = json["reports"].as_array_mut().unwrap();
         for (at, report) in reports.iter_mut().enumerate() {
@@ -198,7 +196,7 @@ fn a_round_that_is_missing_does_not_shift_the_others() {
         reports.remove(0);
     });
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     let row = page.lines().find(|it| it.starts_with("| bulk | records/s"));
     assert!(row.unwrap().contains("1.00 [1.00 .. 1.00]"), "{page}");
@@ -206,7 +204,7 @@ fn a_round_that_is_missing_does_not_shift_the_others() {
 
 #[test]
 fn relaxed_runs_bare_servers_and_shared_cores_are_on_the_page() {
-    let scratch = Scratch::new("page-relaxed");
+    let scratch = Scratch::new();
     let note = "all 3 brokers and the client shared 2 cores";
     scratch.add("one-in-flight", |json| {
         let run = |(broker, p50): (&str, u32)| {
@@ -221,7 +219,7 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_the_page() {
             serde_json::json!([{ "flushes": false, "p50_us": 30, "p99_us": 80, "p99_9_us": 140 }]);
     });
 
-    let page = compose(&scratch.0).unwrap();
+    let page = compose(scratch.path()).unwrap();
 
     assert!(page.contains("| 100 | 0.25 [0.25 .. 0.25] |\n"), "{page}");
     assert!(page.contains("page cache: p50 30 us"), "{page}");
@@ -230,7 +228,7 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_the_page() {
 
 #[test]
 fn the_readme_names_the_conditions_of_all_its_rows() {
-    let scratch = Scratch::new("page-conditions");
+    let scratch = Scratch::new();
     scratch.add_as("bulk", "two-million", |json| {
         json["date"] = "2026-01-01".into()
     });
@@ -239,7 +237,7 @@ fn the_readme_names_the_conditions_of_all_its_rows() {
         json["reports"][0]["shared_cores"] = "on shared cores".into();
     });
 
-    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
+    let readme = update_readme("| | Thalweg |\n", scratch.path()).unwrap();
 
     assert!(readme.contains("2026-01-01 or 2026-02-02, "), "{readme}");
     assert!(readme.contains("; on shared cores. "), "{readme}");
@@ -247,30 +245,31 @@ fn the_readme_names_the_conditions_of_all_its_rows() {
 
 #[test]
 fn the_readme_gets_the_sweeps_chart_once_and_only_if_it_exists() {
-    let scratch = Scratch::new("page-chart");
+    let scratch = Scratch::new();
     scratch.add_as("bulk", "two-million", |_| {});
 
-    let without = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
-    fs::write(scratch.0.join("latency-sweep.svg"), "").unwrap();
-    let with = update_readme(&without, &scratch.0).unwrap();
+    let without = update_readme("| | Thalweg |\n", scratch.path()).unwrap();
+    fs::write(scratch.path().join("latency-sweep.svg"), "").unwrap();
+    let with = update_readme(&without, scratch.path()).unwrap();
 
     assert!(!without.contains(".svg") && with.contains("latency-sweep.svg"));
-    assert_eq!(update_readme(&with, &scratch.0).unwrap(), with);
+    assert_eq!(update_readme(&with, scratch.path()).unwrap(), with);
 }
 
 #[test]
 fn the_committed_picture_is_what_the_committed_runs_say() {
-    let scratch = Scratch::new("page-picture");
+    let scratch = Scratch::new();
 
-    draw_picture(&committed(), &scratch.0).unwrap();
+    draw_picture(&committed(), scratch.path()).unwrap();
 
-    let [found, expected] = [&committed(), &scratch.0].map(|it| read(&it.join(PICTURE)).unwrap());
+    let [found, expected] =
+        [&committed(), scratch.path()].map(|it| read(&it.join(PICTURE)).unwrap());
     assert!(found == expected, "`loadgen results --page-only`");
 }
 
 #[test]
 fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
-    let scratch = Scratch::new("page-floor");
+    let scratch = Scratch::new();
     scratch.add_as("one-in-flight", PICTURED, |json| {
         let reports = json["reports"].as_array_mut().unwrap();
         reports.retain(|it| it["broker_name"] != RELAXED);
@@ -299,24 +298,24 @@ fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     scratch.add_as("bulk", "two-million", |_| {});
     let before = "![latency by offered rate](loadgen/results/latency-sweep.svg)\n| | Thalweg |\n";
 
-    draw_picture(&scratch.0, &scratch.0).unwrap();
-    let page = compose(&scratch.0).unwrap();
-    let readme = update_readme(before, &scratch.0).unwrap();
+    draw_picture(scratch.path(), scratch.path()).unwrap();
+    let page = compose(scratch.path()).unwrap();
+    let readme = update_readme(before, scratch.path()).unwrap();
 
     assert!(page.contains("durability | 800 [700 .. 900] |"), "{page}");
     assert!(!page.contains("| Thalweg, relaxed |"), "{page}");
     assert!(page.contains("the disk was not idle"), "{page}");
     assert!(readme.starts_with("![latency over time]"), "{readme}");
     assert_eq!(readme.matches(".svg").count(), 1, "{readme}");
-    assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
-    let picture = fs::read_to_string(scratch.0.join(PICTURE)).unwrap();
+    assert_eq!(update_readme(&readme, scratch.path()).unwrap(), readme);
+    let picture = fs::read_to_string(scratch.path().join(PICTURE)).unwrap();
     assert!(picture.contains("Thalweg") && picture.contains("a bare flushed writer"));
     assert!(picture.contains("fill=\"#FFFFFF\" ") && picture.contains("[fill=\"#FFFFFF\"]"));
 }
 
 /// Returns the README and the page for three rounds of `pipeline`. `change` gets Kafka's last.
-fn pipeline(name: &str, change: impl FnOnce(&mut serde_json::Value)) -> (String, String) {
-    let scratch = Scratch::new(name);
+fn pipeline(change: impl FnOnce(&mut serde_json::Value)) -> (String, String) {
+    let scratch = Scratch::new();
     scratch.add("bulk", |_| {});
     scratch.add_as("one-in-flight", "pipeline", |json| {
         let mut reports = Vec::new();
@@ -333,14 +332,14 @@ fn pipeline(name: &str, change: impl FnOnce(&mut serde_json::Value)) -> (String,
         change(&mut reports[5]);
         json["reports"] = reports.into();
     });
-    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
-    assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
-    (readme, compose(&scratch.0).unwrap())
+    let readme = update_readme("| | Thalweg |\n", scratch.path()).unwrap();
+    assert_eq!(update_readme(&readme, scratch.path()).unwrap(), readme);
+    (readme, compose(scratch.path()).unwrap())
 }
 
 #[test]
 fn the_readme_has_one_median_in_a_cell_and_links_to_the_ranges() {
-    let (readme, page) = pipeline("page-pipeline", |_| {});
+    let (readme, page) = pipeline(|_| {});
 
     assert!(readme.starts_with("| | Thalweg | Kafka |\n"), "{readme}");
     for cells in ["| 10.0 ms | 20.0 ms |\n", "| 1.00 cores | 2.00 cores |\n"] {
@@ -354,7 +353,7 @@ fn the_readme_has_one_median_in_a_cell_and_links_to_the_ranges() {
 
 #[test]
 fn an_overloaded_broker_has_no_latency_and_no_ratio_in_readme_and_page() {
-    let (readme, page) = pipeline("page-overload", |it| it["rate_kept"] = 0.23.into());
+    let (readme, page) = pipeline(|it| it["rate_kept"] = 0.23.into());
 
     let cell = "| overloaded, kept 23 % in 1 of 3 rounds |";
     assert!(readme.contains(cell), "{readme}");
@@ -363,9 +362,7 @@ fn an_overloaded_broker_has_no_latency_and_no_ratio_in_readme_and_page() {
 
 #[test]
 fn steal_time_is_announced_below_the_table_and_explained_on_the_page() {
-    let (readme, page) = pipeline("page-steal", |it| {
-        it["conditions"]["steal_share"] = 0.1.into()
-    });
+    let (readme, page) = pipeline(|it| it["conditions"]["steal_share"] = 0.1.into());
 
     assert!(readme.contains("| 10.0 ms | 20.0 ms |\n"), "{readme}");
     assert!(readme.ends_with("warnings about some runs.\n"), "{readme}");
@@ -374,7 +371,7 @@ fn steal_time_is_announced_below_the_table_and_explained_on_the_page() {
 
 #[test]
 fn a_broker_with_a_failed_run_keeps_its_column_in_the_readme() {
-    let (readme, _) = pipeline("page-failed", |it| it["ledger"]["holds"] = false.into());
+    let (readme, _) = pipeline(|it| it["ledger"]["holds"] = false.into());
 
     assert!(readme.contains("| a run failed |"), "{readme}");
 }

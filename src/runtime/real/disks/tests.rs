@@ -21,7 +21,7 @@ fn next(ring: &mut Ring) -> (u64, Completion) {
 #[test]
 fn an_operation_is_retried_after_a_backoff_if_the_kernel_has_no_worker() {
     let scratch = Scratch::new();
-    let home = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
+    let home = ShardDirectory::open(scratch.path(), true, 8).expect("a directory");
     let (ticket, file) = (Ticket(7), FileId(1));
     let open = home.open_file(file, true);
     let mut ring = Ring::Kernel(KernelRing::new().expect("a ring"));

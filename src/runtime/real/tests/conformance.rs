@@ -39,7 +39,7 @@ fn conforms_with(faults: &str) -> bool {
     // The child may write files late, so this process removes its directory.
     let scratch = Scratch::new();
     let mut command = tests(&["--exact", suite]);
-    command.env("TMPDIR", &scratch.0);
+    command.env("TMPDIR", scratch.path());
     let output = command.env("THALWEG_FAULTS", faults).output();
     let output = output.expect("it runs");
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -77,7 +77,7 @@ fn all_of_this_holds_without_io_uring() {
     let scratch = Scratch::new();
     // A panic on a core aborts the process, which would lose captured output.
     let mut command = tests(&[module, "--skip", this_test, "--nocapture"]);
-    command.env("TMPDIR", &scratch.0);
+    command.env("TMPDIR", scratch.path());
 
     let output = command.env(WITHOUT_URING, "yes").output();
 

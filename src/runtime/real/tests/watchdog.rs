@@ -69,8 +69,11 @@ fn run_in_child(test: &str, behaviour: Behaviour) -> Output {
     if std::env::var_os(IS_CHILD).is_none() {
         let mut command = tests(&["--exact", &format!("{}::{test}", name(module_path!()))]);
         // The working directory receives the core dump, if the system writes one.
-        command.env(IS_CHILD, "yes").current_dir(&scratch.0);
-        return command.env("TMPDIR", &scratch.0).output().expect("it runs");
+        command.env(IS_CHILD, "yes").current_dir(scratch.path());
+        return command
+            .env("TMPDIR", scratch.path())
+            .output()
+            .expect("it runs");
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = Config {

@@ -1,8 +1,9 @@
 //! Tests of which shard directories a node and a copy of it use.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
 use thalweg_base::{ByteCount, Now};
 use thalweg_journal::{Journal, Settings};
 use thalweg_runtime::BlockPool;
@@ -12,33 +13,36 @@ use crate::data_dir::journals::Nothing;
 use crate::data_dir::{DataDir, Wanted, hold, shard_directories};
 
 /// A stopped node in the directories `a` and `b`, and a copy of it in `copy-a` and `copy-b`.
-struct Disks(PathBuf);
+struct Disks(TempDir);
 
 impl Disks {
-    fn new(name: &str) -> Self {
-        let name = format!("thalweg-lookup-{name}-{}", std::process::id());
-        let disks = Self(std::env::temp_dir().join(name));
+    fn new() -> Self {
+        let disks = Self(tempfile::tempdir().expect("a scratch directory"));
         disks.run("a,b");
         disks.copy("a", "copy-a");
         disks.copy("b", "copy-b");
         disks
     }
 
+    fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.0.path().join(name)
+    }
+
     fn copy(&self, from: &str, to: &str) {
-        fs::create_dir(self.0.join(to)).expect("a directory");
-        for entry in fs::read_dir(self.0.join(from)).expect("ours").flatten() {
+        fs::create_dir(self.path(to)).expect("a directory");
+        for entry in fs::read_dir(self.path(from)).expect("ours").flatten() {
             let name = entry.file_name().into_string().expect("UTF-8");
             let to = format!("{to}/{name}");
             if entry.path().is_dir() {
                 self.copy(&format!("{from}/{name}"), &to);
             } else {
-                fs::copy(entry.path(), self.0.join(to)).expect("a copy");
+                fs::copy(entry.path(), self.path(to)).expect("a copy");
             }
         }
     }
 
     fn open(&self, names: &str) -> Result<DataDir, String> {
-        let paths: Vec<PathBuf> = names.split(',').map(|it| self.0.join(it)).collect();
+        let paths: Vec<PathBuf> = names.split(',').map(|it| self.path(it)).collect();
         let wanted = Wanted {
             node: None,
             cluster_id: None,
@@ -68,7 +72,7 @@ impl Disks {
     fn check_uses(&self, names: &str, parent: &str) {
         let dir = self.open(names).expect("it opens");
         let shard = dir.path.join(&dir.manifest.shards[1].directory);
-        assert_eq!(shard, self.0.join(parent).join("shard-1"));
+        assert_eq!(shard, self.path(parent).join("shard-1"));
         assert_eq!(shard_directories(&dir.path)[1], shard);
     }
 
@@ -81,20 +85,14 @@ impl Disks {
     /// Removes what release 0.2.0 did not write.
     fn remove_owners(&self) {
         for parent in ["b", "copy-b"] {
-            fs::remove_file(self.0.join(parent).join("shard-1/owner")).expect("it has one");
+            fs::remove_file(self.path(parent).join("shard-1/owner")).expect("it has one");
         }
-    }
-}
-
-impl Drop for Disks {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 #[test]
 fn a_copy_of_a_node_uses_its_own_shards_while_the_original_runs() {
-    let disks = Disks::new("copy");
+    let disks = Disks::new();
     disks.run("a,b");
     let original = disks.open("a,b").expect("it opens");
 
@@ -107,8 +105,8 @@ fn a_copy_of_a_node_uses_its_own_shards_while_the_original_runs() {
 
 #[test]
 fn a_moved_disk_is_found_and_two_copies_of_it_are_refused() {
-    let disks = Disks::new("moved");
-    fs::rename(disks.0.join("b"), disks.0.join("c")).expect("ours");
+    let disks = Disks::new();
+    fs::rename(disks.path("b"), disks.path("c")).expect("ours");
 
     disks.check_refused("a", "is missing");
     disks.check_refused("a,c,copy-b", "name only one");
@@ -118,22 +116,22 @@ fn a_moved_disk_is_found_and_two_copies_of_it_are_refused() {
 
 #[test]
 fn the_source_of_an_interrupted_move_is_refused_until_it_is_gone() {
-    let disks = Disks::new("interrupted");
+    let disks = Disks::new();
     disks.check_uses("a,b,copy-b", "b");
 
-    fs::write(disks.0.join("copy-b/shard-1/00000099.journal"), "").expect("ours");
+    fs::write(disks.path("copy-b/shard-1/00000099.journal"), "").expect("ours");
     disks.check_refused("a,b,copy-b", "lacks journal files");
-    fs::remove_file(disks.0.join("b/shard-1/00000000.journal")).expect("ours");
+    fs::remove_file(disks.path("b/shard-1/00000000.journal")).expect("ours");
     disks.check_refused("a,b,copy-b", "lacks journal files");
 
-    fs::remove_dir_all(disks.0.join("b/shard-1")).expect("ours");
+    fs::remove_dir_all(disks.path("b/shard-1")).expect("ours");
     disks.check_uses("a,b,copy-b", "copy-b");
 }
 
 #[test]
 fn an_outdated_copy_with_more_files_does_not_stop_a_shard_that_has_run_since() {
-    let disks = Disks::new("stale");
-    fs::write(disks.0.join("copy-b/shard-1/00000099.journal"), "").expect("ours");
+    let disks = Disks::new();
+    fs::write(disks.path("copy-b/shard-1/00000099.journal"), "").expect("ours");
     disks.run("a,b");
 
     disks.check_uses("a,b,copy-b", "b");
@@ -141,7 +139,7 @@ fn an_outdated_copy_with_more_files_does_not_stop_a_shard_that_has_run_since() {
 
 #[test]
 fn an_outdated_copy_of_a_second_disk_is_refused() {
-    let disks = Disks::new("outdated");
+    let disks = Disks::new();
     disks.run("a,b");
 
     disks.check_refused("a,copy-b", "a broker has run on one of them");
@@ -149,8 +147,8 @@ fn an_outdated_copy_of_a_second_disk_is_refused() {
 
 #[test]
 fn an_incomplete_copy_never_uses_the_shard_of_the_original() {
-    let disks = Disks::new("incomplete");
-    fs::remove_file(disks.0.join("copy-b/shard-1/00000000.journal")).expect("ours");
+    let disks = Disks::new();
+    fs::remove_file(disks.path("copy-b/shard-1/00000000.journal")).expect("ours");
 
     disks.check_refused("copy-a", "belongs to");
     disks.check_refused("copy-a,copy-b", "belongs to");
@@ -160,25 +158,25 @@ fn an_incomplete_copy_never_uses_the_shard_of_the_original() {
 
 #[test]
 fn directories_of_the_last_release_open_unless_it_is_unknown_which_copy_is_meant() {
-    let disks = Disks::new("release");
+    let disks = Disks::new();
     disks.remove_owners();
     disks.copy("copy-a", "later-a");
     disks.copy("copy-b", "later-b");
 
     disks.check_uses("copy-a,copy-b", "copy-b");
     disks.run("a");
-    fs::remove_file(disks.0.join("b/shard-1/owner")).expect("the start has written it");
+    fs::remove_file(disks.path("b/shard-1/owner")).expect("the start has written it");
     disks.check_refused("later-a,later-b", "a broker has run on one of them");
 }
 
 #[test]
 fn a_shard_behind_a_symbolic_link_serves_only_one_node() {
-    let disks = Disks::new("link");
-    let target = disks.0.join("elsewhere");
-    fs::rename(disks.0.join("a/shard-0"), &target).expect("ours");
-    fs::remove_dir_all(disks.0.join("copy-a/shard-0")).expect("ours");
+    let disks = Disks::new();
+    let target = disks.path("elsewhere");
+    fs::rename(disks.path("a/shard-0"), &target).expect("ours");
+    fs::remove_dir_all(disks.path("copy-a/shard-0")).expect("ours");
     for link in ["a/shard-0", "copy-a/shard-0"] {
-        std::os::unix::fs::symlink(&target, disks.0.join(link)).expect("a link");
+        std::os::unix::fs::symlink(&target, disks.path(link)).expect("a link");
     }
 
     let _original = disks.open("a,b").expect("it opens");
@@ -190,8 +188,8 @@ fn a_shard_behind_a_symbolic_link_serves_only_one_node() {
 
 #[test]
 fn commands_for_a_stopped_broker_find_the_same_shards() {
-    let disks = Disks::new("hold");
-    let [first, second] = ["copy-a", "copy-b"].map(|it| disks.0.join(it));
+    let disks = Disks::new();
+    let [first, second] = ["copy-a", "copy-b"].map(|it| disks.path(it));
     let both = PathBuf::from(format!("{},{}", first.display(), second.display()));
 
     let refusal = hold(&first).expect_err("the original's shard").message;

@@ -26,12 +26,11 @@ const CONTROLLER: &str = "NODE_ID=2 PROCESS_ROLES=controller CONTROLLER_LISTENER
 const ZOOKEEPER: &str = "ZOOKEEPER_CONNECT=zookeeper:2181 OFFSETS_TOPIC_REPLICATION_FACTOR=1";
 
 /// A temporary directory that is removed on drop.
-struct Scratch(PathBuf);
+struct Scratch(tempfile::TempDir);
 
 impl Scratch {
-    fn new(name: &str) -> Self {
-        let name = format!("thalweg-published-{name}-{}", std::process::id());
-        Self(std::env::temp_dir().join(name))
+    fn new() -> Self {
+        Self(tempfile::tempdir().expect("a scratch directory"))
     }
 
     /// Creates a data directory of node 2.
@@ -43,15 +42,9 @@ impl Scratch {
             cores: 1,
             segment_bytes: SMALL_SEGMENT_BYTES,
         };
-        let paths = [self.0.join(name)];
+        let paths = [self.0.path().join(name)];
         DataDir::open_for(&paths, wanted, ByteCount::mib(1), has_peers).expect("a data directory");
         paths[0].display().to_string()
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).expect("it was created");
     }
 }
 
@@ -285,7 +278,7 @@ fn nodes_need_no_secret_only_if_all_listeners_are_declared_plaintext() {
 
 #[test]
 fn a_cluster_with_a_secure_listener_or_an_authorizer_always_needs_a_secret() {
-    let scratch = Scratch::new("secured");
+    let scratch = Scratch::new();
     let member = scratch.data("member", true);
     let local = "CONTROLLER_QUORUM_VOTERS=1@127.0.0.1:1,2@127.0.0.1:2";
     for secured in [
@@ -315,9 +308,8 @@ fn a_listen_flag_without_a_name_never_removes_a_listeners_security() {
 
 #[test]
 fn the_images_variables_name_the_stores_their_passwords_and_the_jaas_file() {
-    let scratch = Scratch::new("stores");
-    fs::create_dir_all(&scratch.0).expect("a folder");
-    let file = scratch.0.join("file").display().to_string();
+    let scratch = Scratch::new();
+    let file = scratch.0.path().join("file").display().to_string();
     fs::write(&file, "hunter2\n").expect("a file");
     let variables = format!(
         "SSL_KEYSTORE_FILENAME={file} SSL_KEY_CREDENTIALS={file} SSL_KEY_PASSWORD=other \
@@ -348,9 +340,8 @@ fn the_images_variables_name_the_stores_their_passwords_and_the_jaas_file() {
 
 #[test]
 fn a_node_warns_once_if_other_machines_can_join_it_without_a_secret() {
-    let scratch = Scratch::new("warning");
-    let secret = scratch.0.join("secret");
-    fs::create_dir_all(&scratch.0).expect("a folder");
+    let scratch = Scratch::new();
+    let secret = scratch.0.path().join("secret");
     fs::write(&secret, "known to the nodes").expect("a file");
     let with_secret = format!("PEER_SECRET_FILE={}", secret.display());
     for (more, warnings) in [
@@ -396,7 +387,7 @@ fn a_node_listens_on_its_controller_listener() {
 
 #[test]
 fn a_standalone_node_stays_standalone_and_a_cluster_without_a_secret_restarts() {
-    let scratch = Scratch::new("restart");
+    let scratch = Scratch::new();
     let (alone, member) = (scratch.data("alone", false), scratch.data("member", true));
 
     let other_voter = "NODE_ID=2 PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@c:1";
@@ -412,9 +403,9 @@ fn a_standalone_node_stays_standalone_and_a_cluster_without_a_secret_restarts() 
 
 #[test]
 fn a_mounted_file_overrides_the_images_volume_unless_only_that_holds_data() {
-    let scratch = Scratch::new("volume");
+    let scratch = Scratch::new();
     let (used, other) = (scratch.data("used", false), scratch.data("other", false));
-    let file = scratch.0.join("server.properties");
+    let file = scratch.0.path().join("server.properties");
     let check = |default: &str, text: &str, variables: &str| {
         fs::write(&file, text).expect("a file");
         let flags = ["--config", file.to_str().expect("text")];

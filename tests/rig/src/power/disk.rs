@@ -157,16 +157,8 @@ impl VolatileDisk {
 mod tests {
     use super::*;
 
-    fn disk(name: &str) -> VolatileDisk {
-        let path = std::env::temp_dir().join(format!("rig-{name}-{}", std::process::id()));
-        let options = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .clone();
-        let medium = options.open(&path).expect("a scratch file");
-        std::fs::remove_file(&path).expect("it was just made");
+    fn disk() -> VolatileDisk {
+        let medium = tempfile::tempfile().expect("a scratch file");
         medium.set_len(16 * BLOCK as u64).expect("grows");
         VolatileDisk::new(medium).expect("a disk")
     }
@@ -181,7 +173,7 @@ mod tests {
 
     #[test]
     fn unflushed_writes_are_read_back_but_are_not_on_the_medium() {
-        let mut disk = disk("unflushed");
+        let mut disk = disk();
 
         disk.write(4000, &[7; 300]).expect("written");
 
@@ -193,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_cut_drops_what_was_not_flushed_and_fails_everything_after() {
-        let mut disk = disk("cut");
+        let mut disk = disk();
         disk.write(0, &[1; 512]).expect("written");
         disk.flush().expect("flushed");
         disk.write(0, &[2; 512]).expect("written");
@@ -206,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_torn_cut_keeps_whole_sectors_by_its_seed() {
-        let mut disk = disk("torn");
+        let mut disk = disk();
         disk.write(0, &[9; 16 * BLOCK]).expect("written");
 
         disk.cut(Cut::KeepSome(7)).expect("cut");
