@@ -199,7 +199,7 @@ fn waits_of_first_fetch(world: &mut World) -> usize {
 }
 
 /// `THALWEG_FILES` selects another size, of up to a few hundred: the table of many more would fill
-/// these small segments. `src/docs/benchmarks.md` has the printed counts.
+/// these small segments. `tests/README.md` has the printed counts.
 #[test]
 fn the_reads_of_a_start_and_of_a_first_fetch_overlap() {
     let size = std::env::var("THALWEG_FILES").ok();
