@@ -46,7 +46,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/system.rs", 7, "its callers are checked"),
     ("src/server/security/audit.rs", 5, "its thread"),
     ("src/server/security/certificates.rs", 2, "its thread"),
-    ("src/server/security/fixtures.rs", 5, "tests"),
+    ("src/server/security/fixtures.rs", 3, "tests"),
     ("src/server/security/http.rs", 4, "the thread of `jwks`"),
     ("src/server/security/jwks.rs", 1, "its thread"),
     ("src/server/security/sasl.rs", 1, "startup"),
