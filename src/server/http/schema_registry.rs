@@ -151,11 +151,11 @@ fn parse_servers(list: &str) -> Option<Vec<(String, Option<Vec<u8>>)>> {
         if follows_comma || url.path().contains('@') || !url[Position::AfterPath..].is_empty() {
             return None;
         }
-        let login = &url[Position::BeforeUsername..Position::AfterPassword];
-        let mut login = Vec::from_iter(percent_decode_str(login));
-        // `Url` drops the colon before an empty password.
-        if url.password().is_none() && text.contains(":@") {
+        let mut login = Vec::from_iter(percent_decode_str(url.username()));
+        // `Url` does not tell an empty password from none.
+        if let Some(password) = url.password().or(text.contains(":@").then_some("")) {
             login.push(b':');
+            login.extend(percent_decode_str(password));
         }
         let login = Some(login).filter(|it| !it.is_empty());
         let server = url[Position::BeforeHost..].trim_end_matches('/');
