@@ -245,14 +245,15 @@ fn no_memory_is_prefaulted_without_demand() {
 
 #[test]
 fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
-    let root = std::env::temp_dir().join(format!("thalweg-growth-{}", std::process::id()));
+    let scratch = tempfile::tempdir().expect("a directory");
+    let root = scratch.path();
     std::fs::create_dir_all(root.join("proc")).expect("a directory");
     let set_available = |kib: u64| {
         let text = format!("MemTotal: 1000000 kB\nMemAvailable: {kib} kB\n");
         std::fs::write(root.join("proc/meminfo"), text).expect("a file");
     };
     set_available(500_000);
-    let pool = BlockPool::with_keeper(Prefaulter::watching(&root).expect("a thread"));
+    let pool = BlockPool::with_keeper(Prefaulter::watching(root).expect("a thread"));
     let mut growth = Growth::new(Ticks(0), ByteCount(PLENTY), pool.clone());
     let mut now = Ticks(1);
     let mut update_until = |growth: &mut Growth, condition: &dyn Fn(&Growth) -> bool| {
@@ -274,7 +275,6 @@ fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
     update_until(&mut growth, &|growth| growth.tail() >= grown);
 
     assert!(!pool.is_short());
-    std::fs::remove_dir_all(&root).expect("ours");
 }
 
 #[test]
