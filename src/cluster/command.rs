@@ -177,8 +177,8 @@ pub enum Command {
         factor: u16,
         kind: SetKind,
     },
-    /// Assigns a replica list to each partition from `first` on. Proposed if that only adds or
-    /// reorders replicas, as older releases know no `Reassign`.
+    /// Assigns a replica list to each partition from `first` on, which only adds or reorders
+    /// replicas.
     AddReplicas {
         id: Uuid,
         first: u32,
@@ -194,8 +194,7 @@ pub enum Command {
         set: SetId,
         version: u32,
     },
-    /// Reports that no reachable replica of the set has some of its records. Needs
-    /// `MetadataVersion::LastCopy`.
+    /// Reports that no reachable replica of the set has some of its records.
     ReportLostRecords {
         set: SetId,
     },
@@ -206,14 +205,14 @@ pub enum Command {
         started: u64,
         reports: Vec<LogReport>,
     },
-    /// Like `ReportLogs`, with a detail for each report. Needs `MetadataVersion::LastCopy`.
+    /// Like `ReportLogs`, with a detail for each report.
     ReportLogDetails {
         mark: FlushMark,
         started: u64,
         reports: Vec<LogReport>,
         details: Vec<LogDetail>,
         /// Whether the last process that reported has closed the journal, and no other has opened
-        /// it since (KIP-966). Older releases ignore this field.
+        /// it since (KIP-966).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         had_clean_shutdown: bool,
     },
@@ -247,9 +246,13 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         flushed: Option<(SetId, u32)>,
     },
-    /// Gives a topic's replicas other shards where their nodes have returned without theirs, and
-    /// restores its partitions without a set whose lost shard has returned.
+    /// Gives a topic's replicas other shards where their nodes have returned without theirs.
     ReplaceMissingShards {
+        id: Uuid,
+    },
+    /// Gives a leader to a topic's partitions without a set whose lost shard has returned. Only the
+    /// controller proposes it, so it is never sent to a node of another release.
+    RestoreReturnedPartitions {
         id: Uuid,
     },
     /// Deletes those of these replica sets that have no partitions.
@@ -266,8 +269,7 @@ pub enum Command {
         replicas: Vec<Option<Vec<NodeId>>>,
         kind: SetKind,
     },
-    /// Like `Reassign`, for partitions that need not be consecutive. Needs
-    /// `MetadataVersion::LastCopy`.
+    /// Like `Reassign`, for partitions that need not be consecutive.
     ReassignListed {
         id: Uuid,
         groups: Vec<ReassignedPartitions>,
@@ -280,17 +282,11 @@ pub enum Command {
         set: SetId,
         version: u32,
     },
-    /// A reassignment that is sent late or again: see `delayed`. `epoch` was the highest leader
-    /// epoch when it was requested.
-    Delayed {
-        epoch: LeaderEpoch,
-        command: Box<Command>,
-    },
     /// Moves replicas to another shard of their node, which has flushed a complete copy of them.
     SwitchShard(ShardSwitch),
-    /// Records what a broker has done in the object store. Needs `MetadataVersion::Tiering`.
+    /// Records what a broker has done in the object store.
     Tier(TierCommand),
-    /// Sets or withdraws a node's cutoff: see `disk_cutoffs`. Needs `MetadataVersion::Tiering`.
+    /// Sets or withdraws a node's cutoff: see `disk_cutoffs`.
     SetDiskCutoff {
         node: NodeId,
         cutoff: Option<WallMs>,

@@ -8,7 +8,6 @@ use super::change::{Change, ChangeKind, TopicChange};
 use super::command::{BrokerScope, Command, Placement};
 use super::edit::edited;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::name::{BadTopicName, check_topic_name};
 use super::reassignment::moved;
 use super::replicas::MIN_ISR_KEY;
@@ -229,13 +228,12 @@ impl Metadata {
             Command::ReassignListed { id, groups, kind } => self.reassign_listed(*id, groups, kind),
             Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
             Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
-            Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
+            Command::RestoreReturnedPartitions { id } => self.restore_returned_partitions(*id),
         }
     }
 
     /// Handles the commands that change users, ACLs or client quotas.
     fn decide_access(&self, command: &AccessCommand) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::AccessAndMetrics)?;
         match self.access.decide(command) {
             Ok(change) => Ok(ChangeKind::Access(Arc::new(change))),
             Err(AccessRefusal::Unchanged) => Err(Refusal::Unchanged),
@@ -372,7 +370,7 @@ impl Metadata {
         topic.config = Arc::new(config);
         topic.overrides = configs.clone();
         let sets = match minimum {
-            Some(minimum) => self.change_min_isr(&mut topic, |_| minimum)?,
+            Some(minimum) => self.change_min_isr(&mut topic, |_| minimum),
             None => Vec::new(),
         };
         if sets.is_empty() {
@@ -407,7 +405,6 @@ impl Metadata {
         if *before == configs {
             return Err(Refusal::Unchanged);
         }
-        self.require_version(MetadataVersion::GroupConfigs)?;
         if before.is_empty() && self.group_configs.len() >= GROUPS_CONFIGURED_MAX {
             let why = format!("{GROUPS_CONFIGURED_MAX} groups have a configuration already");
             return Err(Refusal::NotPossible { why: why.into() });

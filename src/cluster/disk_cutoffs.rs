@@ -17,7 +17,8 @@ impl Metadata {
 
     /// Returns whether all nodes take the requests of a replica whose disk needs space.
     pub fn accepts_space_requests(&self) -> bool {
-        self.require_version(MetadataVersion::SpaceRequests).is_ok()
+        self.registrations()
+            .all(|it| it.supports(MetadataVersion::SpaceRequests))
     }
 
     pub(super) fn decide_disk_cutoff(
@@ -28,7 +29,6 @@ impl Metadata {
         if self.disk_cutoffs.get(&node).copied() == cutoff {
             return Err(Refusal::Unchanged);
         }
-        self.require_version(MetadataVersion::Tiering)?;
         Ok(ChangeKind::DiskCutoff { node, cutoff })
     }
 

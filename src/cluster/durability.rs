@@ -3,7 +3,7 @@
 //! topics.
 //!
 //! A new topic is placed on the right sets immediately. A topic whose configs have changed, or that
-//! predates `MetadataVersion::Relaxed`, is moved. Until then its records are flushed: an early
+//! predates relaxed sets, is moved. Until then its records are flushed: an early
 //! acknowledgement needs both the topic's configs and a relaxed set.
 //!
 //! The controller moves topics to relaxed sets by itself. A flushed set may elect any replica of
@@ -20,7 +20,6 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
@@ -40,7 +39,6 @@ impl Metadata {
         (config.flush_within(0).is_some()
             || is_default && !overrides.contains_key("flush.messages"))
             && !INTERNAL_TOPICS.contains(&topic)
-            && self.supports(MetadataVersion::Relaxed)
     }
 
     pub(super) fn is_topic_relaxed(&self, topic: &Topic) -> bool {
@@ -61,12 +59,8 @@ impl Metadata {
 
     /// Returns commands for the topics that the controller moves without a leader's request.
     pub fn durability_changes(&self) -> Vec<Command> {
-        let is_downgraded =
-            !self.supports(MetadataVersion::Relaxed) && self.sets().any(|set| set.is_relaxed);
         let must_move = |topic: &&Arc<Topic>| {
-            let is_relaxed = self.is_topic_relaxed(topic);
-            (is_relaxed || is_downgraded)
-                && self.sets_of(topic).any(|set| set.is_relaxed != is_relaxed)
+            self.is_topic_relaxed(topic) && self.sets_of(topic).any(|set| !set.is_relaxed)
         };
         let topics = self.topics().filter(must_move).take(topics_moved_max());
         let command = |topic: &Arc<Topic>| Command::ApplyDurability {
@@ -80,9 +74,6 @@ impl Metadata {
     /// request next.
     pub fn flushed_topics_in_relaxed_sets(&self) -> BTreeMap<SetId, Uuid> {
         let mut found = BTreeMap::new();
-        if !self.supports(MetadataVersion::Relaxed) {
-            return found;
-        }
         for topic in self.topics().filter(|it| !self.is_topic_relaxed(it)) {
             let relaxed = self.sets_of(topic).filter(|set| set.is_relaxed);
             found.extend(relaxed.map(|set| (set.id, topic.id)));
@@ -108,8 +99,7 @@ impl Metadata {
         let is_relaxed = self.is_topic_relaxed(&topic);
         let may_leave = |set: &ReplicaSet| match &source {
             Some(source) => set.id == source.id && set.is_relaxed,
-            None if set.is_relaxed => self.may_leave_without_request(set),
-            None => true,
+            None => !set.is_relaxed,
         };
         let mut sets = self.move_partitions(&mut topic, |before| {
             let moves =
@@ -125,12 +115,6 @@ impl Metadata {
             sets.push(source);
         }
         moved(topic, sets)
-    }
-
-    /// Returns true after a downgrade, as an older leader requests no move. The ELR must be empty,
-    /// because its members may have lost their tails.
-    fn may_leave_without_request(&self, set: &ReplicaSet) -> bool {
-        !self.supports(MetadataVersion::Relaxed) && set.eligible.is_empty()
     }
 }
 

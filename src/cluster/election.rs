@@ -40,13 +40,12 @@ use super::decide::Refusal;
 use super::election_by_partition::LogDetail;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::PartitionLocation;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::{History, LeaderEpoch};
 
-/// The election state of replicas outside the ISR. Empty below `MetadataVersion::Repair`.
+/// The election state of replicas outside the ISR.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidates {
     /// ELR members whose process has restarted since they left the ISR.
@@ -279,15 +278,6 @@ impl ReplicaSet {
     pub(super) fn drop_stale_reports(&mut self, partitions: u32, is_live: impl Fn(NodeId) -> bool) {
         self.drop_reports(|set, node| !is_live(node) || !set.has_report(node, partitions));
     }
-
-    /// Falls back to the rules of a version that cannot report its logs.
-    pub(super) fn skip_comparison(&mut self) {
-        let suspect = std::mem::take(&mut self.candidates.suspect);
-        self.clear_candidates();
-        if self.in_sync.is_empty() && self.eligible.is_empty() {
-            self.eligible = suspect;
-        }
-    }
 }
 
 impl Metadata {
@@ -318,7 +308,6 @@ impl Metadata {
         reports: &[LogReport],
         details: &[LogDetail],
     ) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::Repair)?;
         let node = mark.node;
         let member = self.member(node).filter(|it| it.process == mark.process);
         if member.is_none_or(|member| member.state != NodeState::Live) {
@@ -415,7 +404,6 @@ impl Metadata {
     /// records are lost. They move to sets of their own, because other partitions of their sets
     /// must go on waiting for a complete replica.
     pub(super) fn elect_unclean(&self, id: Uuid, chosen: &[u32]) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::Repair)?;
         let topic = self.require_topic(id)?;
         let locations: Option<Vec<_>> = chosen.iter().map(|it| topic.partition(*it)).collect();
         let locations = locations.ok_or(Refusal::UnknownTopic)?.into_iter();

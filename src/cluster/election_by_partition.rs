@@ -8,7 +8,7 @@
 //! - If one replica has the longest log of every partition, it leads the set.
 //! - Otherwise the partitions move to sets of their own, each led by its best replica.
 //!
-//! Replicas send a digest only from `MetadataVersion::LastCopy` on. Without it the sums decide.
+//! A stored report may lack its digest. The sums then decide.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,6 @@ use thalweg_log::{History, LeaderEpoch};
 /// What a set's election by partition needs besides its `Candidates`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Comparison {
     /// The details of those of `Candidates::logs` that have any.
     pub details: Vec<(NodeId, LogDetail)>,
@@ -50,7 +49,7 @@ pub struct Comparison {
     pub replaced_journals: Vec<FlushMark>,
 }
 
-/// What a replica reports besides its `LogEnd`, from `MetadataVersion::LastCopy` on.
+/// What a replica reports besides its `LogEnd`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDetail {
     /// `LogPositions::digest`.

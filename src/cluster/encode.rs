@@ -26,12 +26,9 @@ use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 
 const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;
-pub(super) const FORMAT: u8 = 1;
-/// The same encoding as `FORMAT`, for entries that release 0.2.0 (commit 6786e400) must refuse: see
-/// `downgrade`.
-pub(super) const FORMAT_ELASTIC: u8 = 2;
-/// The same again, for entries that every release before `MetadataVersion::LastCopy` must refuse.
-pub(super) const FORMAT_LAST_COPY: u8 = 3;
+/// The format that is written. The formats from 1 to this one have the same encoding: each was
+/// added so that older releases refuse entries with fields that they would ignore.
+pub(super) const FORMAT: u8 = 3;
 
 /// A metadata log entry, decoded as far as possible without the preceding state.
 #[expect(clippy::large_enum_variant, reason = "one exists at a time")]
@@ -147,13 +144,6 @@ fn why_unreadable(json: &[u8]) -> Unreadable {
     }
 }
 
-/// Encodes a change in the format that it needs, given the preceding state.
-pub(super) fn encode_change_after(change: &Change, before: &Metadata) -> Vec<u8> {
-    let mut entry = encode_change(change);
-    entry[1] = before.change_format(&change.kind);
-    entry
-}
-
 pub(super) fn encode_change(change: &Change) -> Vec<u8> {
     let record = ChangeRecord {
         version: change.version,
@@ -173,11 +163,11 @@ pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
         return Err("the entry is shorter than its header");
     };
     match (kind, format) {
-        (KIND_CHANGE, FORMAT..=FORMAT_LAST_COPY) => {
+        (KIND_CHANGE, 1..=FORMAT) => {
             let record = serde_json::from_slice(rest).map_err(|_| why_unreadable(rest))?;
             Ok(Logged::Change(record))
         }
-        (KIND_SNAPSHOT, FORMAT..=FORMAT_LAST_COPY) => Part::decode(rest).map(Logged::Part),
+        (KIND_SNAPSHOT, 1..=FORMAT) => Part::decode(rest).map(Logged::Part),
         _ => Err(NEWER),
     }
 }

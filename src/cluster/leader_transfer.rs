@@ -5,14 +5,12 @@
 //! once its ISR has every record that it has acknowledged. Every node derives from the metadata
 //! which changes are due, so there is no state that could be left over.
 //!
-//! The controller still moves the leadership by itself in a set without partitions, and while a
-//! node runs a version before `MetadataVersion::LastCopy`.
+//! The controller still moves the leadership by itself in a set without partitions.
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::next_version;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
 use thalweg_base::NodeId;
 
@@ -24,7 +22,7 @@ impl Metadata {
 
     /// Returns true if a planned leader change of the set needs its leader's request.
     pub(super) fn waits_for_leader(&self, set: &ReplicaSet) -> bool {
-        self.set_load(set.id) > 0 && self.supports(MetadataVersion::LastCopy)
+        self.set_load(set.id) > 0
     }
 
     /// Returns the in-sync replica that should take over from the set's leader, if there is one.
@@ -61,7 +59,6 @@ impl Metadata {
         id: SetId,
         version: u32,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::LastCopy)?;
         let mut set = self.set_at(id, version)?;
         let successor = self.successor(&set).ok_or(Refusal::Unchanged)?;
         if let Some(leader) = set.leader.filter(|leader| self.is_leaving(*leader)) {
@@ -101,10 +98,10 @@ mod tests {
         world
     }
 
-    /// Restarts `A` at this metadata version, and lets it rejoin the ISR.
-    fn restart_preferred(world: &mut World, level: u16) {
+    /// Restarts `A`, and lets it rejoin the ISR.
+    fn restart_preferred(world: &mut World) {
         world.fence(&[A]);
-        world.start_with(A, |it| it.level = level);
+        world.start(A);
         let set = world.set("t", 0);
         world.apply(&Command::EnterInSync {
             set: set.id,
@@ -123,7 +120,7 @@ mod tests {
     #[test]
     fn the_preferred_replica_leads_again_only_at_the_leaders_request() {
         let mut world = world();
-        restart_preferred(&mut world, MetadataVersion::LastCopy.level());
+        restart_preferred(&mut world);
         let waiting = world.set("t", 0);
         assert_eq!(waiting.leader, Some(B));
         assert!(world.metadata.is_transfer_due(&waiting));
@@ -134,15 +131,6 @@ mod tests {
         assert_eq!(after.leader, Some(A));
         assert!(after.epoch > waiting.epoch && after.has_full_isr());
         assert!(!world.metadata.is_transfer_due(&after));
-    }
-
-    #[test]
-    fn the_controller_moves_the_leadership_itself_while_a_node_runs_an_older_version() {
-        let mut world = world();
-
-        restart_preferred(&mut world, MetadataVersion::LastCopy.level() - 1);
-
-        assert_eq!(world.set("t", 0).leader, Some(A));
     }
 
     #[test]
@@ -162,7 +150,7 @@ mod tests {
     #[test]
     fn a_request_for_another_isr_is_refused() {
         let mut world = world();
-        restart_preferred(&mut world, MetadataVersion::LastCopy.level());
+        restart_preferred(&mut world);
         let request = transfer(&world.set("t", 0));
         world.fence(&[NodeId(3)]);
 

@@ -7,7 +7,6 @@
 
 use super::members::Registration;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId};
 
@@ -42,12 +41,6 @@ impl Metadata {
         let Some(member) = member.filter(|member| member.journals != facts.journals) else {
             return Vec::new();
         };
-        // A node on an older release would ignore the loss and drop the record of it.
-        let others = self.members.facts.iter().filter(|(id, _)| **id != node);
-        let mut nodes = others.map(|(_, facts)| &**facts).chain([facts]);
-        if !nodes.all(|it| it.supports(MetadataVersion::LostDisks)) {
-            return Vec::new();
-        }
         // A smaller machine has no journal for the higher shards.
         let new = (0..).map(ShardId).zip(&member.journals);
         let new =
@@ -78,7 +71,7 @@ mod tests {
     const FIRST: NodeId = NodeId(1);
     const SECOND: NodeId = NodeId(2);
 
-    fn enroll(metadata: &mut Metadata, node: NodeId, journals: impl Into<Vec<u64>>, level: u16) {
+    fn enroll(metadata: &mut Metadata, node: NodeId, journals: impl Into<Vec<u64>>) {
         let process = metadata.version();
         let facts = Arc::new(Registration {
             process,
@@ -88,7 +81,7 @@ mod tests {
             journals: journals.into(),
             troubled: Vec::new(),
             room: None,
-            level,
+            level: crate::MetadataVersion::LATEST.level(),
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
@@ -105,7 +98,7 @@ mod tests {
     }
 
     /// Builds a node with a partition on each of its two shards, then adds a second node.
-    fn grown(level: u16) -> (Metadata, [PartitionLocation; 2]) {
+    fn grown() -> (Metadata, [PartitionLocation; 2]) {
         let mut metadata = Metadata::default();
         let shards = vec![ShardId(0), ShardId(1)];
         let register = |node| Command::RegisterNode {
@@ -122,41 +115,21 @@ mod tests {
         for command in [register(FIRST), create, register(SECOND)] {
             metadata.apply(&command).expect("it is possible");
         }
-        enroll(&mut metadata, FIRST, [5, 6], level);
-        enroll(&mut metadata, SECOND, [7, 8], level);
+        enroll(&mut metadata, FIRST, [5, 6]);
+        enroll(&mut metadata, SECOND, [7, 8]);
         let locations = [0, 1].map(|it| metadata.partition("old", it).expect("it is there"));
         (metadata, locations)
     }
 
     #[test]
     fn replacing_a_disk_loses_only_its_unreplicated_partitions() {
-        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level());
-        enroll(
-            &mut metadata,
-            FIRST,
-            [5, 6],
-            MetadataVersion::LostDisks.level(),
-        );
-        enroll(
-            &mut metadata,
-            SECOND,
-            [9, 9],
-            MetadataVersion::LostDisks.level(),
-        );
+        let (mut metadata, locations) = grown();
+        enroll(&mut metadata, FIRST, [5, 6]);
+        enroll(&mut metadata, SECOND, [9, 9]);
         assert!(locations.iter().all(|it| metadata.leader_of(*it).is_some()));
 
-        enroll(
-            &mut metadata,
-            FIRST,
-            [5, 9],
-            MetadataVersion::LostDisks.level(),
-        );
-        enroll(
-            &mut metadata,
-            FIRST,
-            [5, 9],
-            MetadataVersion::LostDisks.level(),
-        );
+        enroll(&mut metadata, FIRST, [5, 9]);
+        enroll(&mut metadata, FIRST, [5, 9]);
 
         assert_eq!(locations.map(|it| metadata.is_lost(it)), [false, true]);
         assert_eq!(metadata.leader_of(locations[1]), None);
@@ -174,27 +147,17 @@ mod tests {
 
     #[test]
     fn a_smaller_machine_loses_the_partitions_of_the_shard_that_it_lacks() {
-        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level());
+        let (mut metadata, locations) = grown();
 
-        enroll(
-            &mut metadata,
-            FIRST,
-            [9],
-            MetadataVersion::LostDisks.level(),
-        );
-        enroll(
-            &mut metadata,
-            FIRST,
-            [9, 10],
-            MetadataVersion::LostDisks.level(),
-        );
+        enroll(&mut metadata, FIRST, [9]);
+        enroll(&mut metadata, FIRST, [9, 10]);
 
         assert_eq!(locations.map(|it| metadata.leader_of(it)), [None, None]);
     }
 
     #[test]
     fn new_partitions_of_an_unreplicated_topic_go_to_shards_of_its_node() {
-        let (mut metadata, _) = grown(MetadataVersion::LostDisks.level());
+        let (mut metadata, _) = grown();
         let register = Command::RegisterNode {
             node: SECOND,
             shards: (0..4).map(ShardId).collect(),
@@ -212,19 +175,5 @@ mod tests {
         let topic = metadata.topic("old").expect("it is there");
         let shards: Vec<u16> = topic.partitions().map(|it| it.shard.0).collect();
         assert_eq!(shards, [0, 1, 0, 1]);
-    }
-
-    #[test]
-    fn no_loss_is_recorded_below_the_required_metadata_version() {
-        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level() - 1);
-
-        enroll(
-            &mut metadata,
-            FIRST,
-            [9, 9],
-            MetadataVersion::LostDisks.level(),
-        );
-
-        assert!(locations.iter().all(|it| metadata.leader_of(*it).is_some()));
     }
 }

@@ -54,14 +54,14 @@ pub struct Registration {
     /// The level of the node's highest `MetadataVersion`. The first release did not report it.
     #[serde(default)]
     pub level: u16,
-    /// `broker.rack`. An older version ignores it.
+    /// `broker.rack`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// The node's defaults for `flush.messages` and `flush.ms` make topics relaxed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relaxes_by_default: bool,
-    /// The node's static defaults for retention and compaction, by topic key. They are registered
-    /// only once no node runs an earlier release, whose copy of the metadata would lack them.
+    /// The node's static defaults for retention and compaction, by topic key. A registration that
+    /// was stored before release 0.3.0 lacks them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_defaults: Option<Overrides>,
     /// The keys of `cleanup_defaults` that stay in force although they are not configured. It is
@@ -87,7 +87,7 @@ pub struct Membership {
     /// Shards whose unreplicated partitions were lost with a replaced disk: see `lost`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<ShardId>,
-    /// The flushed positions of journals. Older releases ignore this field.
+    /// The flushed positions of journals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flushed: Vec<FlushMark>,
 }
@@ -141,8 +141,7 @@ impl Metadata {
             let before = member.and_then(|member| member.journal(shard));
             found.damaged.contains(&shard) || before != facts.journal(shard)
         };
-        let can_compare =
-            self.supports(MetadataVersion::Repair) && facts.supports(MetadataVersion::Repair);
+        // Sets that were stored below this version do not record the crashes of their replicas.
         let tracks_crashes = self.supports(MetadataVersion::FaultModel)
             && facts.supports(MetadataVersion::FaultModel);
         let sets = self.changed_sets(
@@ -159,9 +158,6 @@ impl Metadata {
                 }
                 if !tracks_crashes {
                     set.comparison.without_crash.clear();
-                }
-                if !can_compare {
-                    set.skip_comparison();
                 }
             },
         );
@@ -244,7 +240,7 @@ impl Metadata {
             return Err(Refusal::NotAReplica { node: by });
         }
         let mut changed = ReplicaSet::clone(set);
-        self.disqualify(&mut changed, leader);
+        changed.mark_suspect(leader);
         // The two have compared their logs.
         changed.candidates.restarted.retain(|node| *node != by);
         if self.is_live(by) {
@@ -277,20 +273,11 @@ impl Metadata {
             return Ok(next_version(changed));
         }
         match has_lost {
-            true if changed.may_lead(node) => self.disqualify(&mut changed, node),
+            true if changed.may_lead(node) => changed.mark_suspect(node),
             false if changed.is_in_sync(node) => changed.remove_from_isr(node),
             _ => return Err(Refusal::Unchanged),
         }
         Ok(next_version(changed))
-    }
-
-    /// Removes a replica that has lost records from the ISR and the ELR.
-    fn disqualify(&self, set: &mut ReplicaSet, node: NodeId) {
-        if self.supports(MetadataVersion::Repair) {
-            set.mark_suspect(node)
-        } else {
-            set.remove_from_isr_and_elr(node)
-        }
     }
 
     /// Applies `change` to every replica set, and returns the result as a metadata change.
@@ -309,8 +296,7 @@ impl Metadata {
         change: impl Fn(&mut ReplicaSet),
     ) -> Vec<ReplicaSet> {
         let epoch = self.next_epoch();
-        let can_compare = self.supports(MetadataVersion::Repair);
-        let has_details = self.supports(MetadataVersion::LastCopy);
+        // A replica that was stopped below this version has no proof of a clean shutdown.
         let doubts_restarts = !self.supports(MetadataVersion::FaultModel);
         let mut sets = Vec::new();
         for before in self.sets() {
@@ -318,13 +304,6 @@ impl Metadata {
             let partitions = self.set_load(set.id);
             if partitions == 0 {
                 set.reset_unused(&is_live);
-            }
-            if !can_compare {
-                set.skip_comparison();
-            }
-            if !has_details {
-                // No replica would send the positions that these digests ask for.
-                set.comparison.details.clear();
             }
             set.drop_stale_reports(partitions, &is_live);
             change(&mut set);
@@ -407,8 +386,8 @@ pub(super) struct Members {
     pub fenced_at: BTreeMap<NodeId, WallMs>,
     pub roster: Arc<Roster>,
     /// Whether a node has run a release before `MetadataVersion::Elastic`, and the roster has not
-    /// changed since. The balancer then waits for an operator, because its moves prevent a
-    /// downgrade.
+    /// changed since. The balancer then waits for an operator, who has placed the
+    /// replicas without it.
     pub may_downgrade: bool,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.

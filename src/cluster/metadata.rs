@@ -64,8 +64,6 @@ pub struct Metadata {
     pub(super) next_producer_id: i64,
     pub(super) retention_clock: Option<WallMs>,
     pub(super) access: AccessState,
-    /// Whether any partition has ever lost a replica, or begun to: see `downgrade`.
-    pub(super) has_removed_replicas: bool,
     /// The number of changes that have moved partitions to another shard of a single node.
     pub(super) shard_switches: u32,
     pub(super) history: History,
@@ -100,7 +98,6 @@ impl Default for Metadata {
             next_producer_id: 0,
             retention_clock: None,
             access: AccessState::default(),
-            has_removed_replicas: false,
             shard_switches: 0,
             history: History::default(),
             disk_cutoffs: BTreeMap::new(),
@@ -116,7 +113,6 @@ impl Metadata {
         let due = self.version + 1;
         assert_eq!(change.version, due, "a change is missing or repeated");
         self.version = due;
-        self.has_removed_replicas = self.has_removed_replicas || self.removes_replica(&change.kind);
         match &change.kind {
             ChangeKind::ClusterNamed { cluster_id } => {
                 self.cluster_id = cluster_id.clone();

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::change::Change;
 use super::command::Command;
 use super::decide::Refusal;
-use super::encode::{NEWER, encode_change_after};
+use super::encode::{NEWER, encode_change};
 use super::history::HistoryPosition;
 use super::metadata::Metadata;
 use super::ownership::MetadataOwner;
@@ -190,7 +190,7 @@ impl MetadataLog {
         };
         let decided = works.and_then(|()| self.latest.decide(command));
         let outcome = decided.and_then(|change| {
-            let payload = encode_change_after(&change, &self.latest);
+            let payload = encode_change(&change);
             let staged = self.stream.stage(journal, &payload);
             let group = staged.map_err(Refusal::Journal)?;
             self.change_bytes += payload.len() as u64;
@@ -265,7 +265,7 @@ impl MetadataLog {
         journal: &mut Journal,
         change: &Change,
     ) -> Result<(), JournalError> {
-        let payload = encode_change_after(change, &self.latest);
+        let payload = encode_change(change);
         self.last_appended = self.stream.stage(journal, &payload)?;
         self.change_bytes += payload.len() as u64;
         self.latest.apply_change(change);

@@ -1,51 +1,46 @@
-//! Metadata versions, which gate the changes and peer frames that an older node could not handle.
+//! Metadata versions, and the oldest release that may run beside this one.
 //!
-//! Nodes never compare the versions of their programs. Two releases call themselves 0.2.0: commit
-//! 6786e400 supports `LostDisks`, and commit 32f8b9c7 `MixedShards`.
+//! Every running peer supports `OLDEST_PEER`, so only later versions gate changes and peer frames.
+//! A stored registration can have any level: after a full stop it keeps the old one until its node
+//! registers again. The checks of earlier versions tell what such stored state lacks.
+//!
+//! | version | stored state below it | checked by |
+//! |---|---|---|
+//! | `Elastic` | no operator has agreed to automatic moves | `Members::may_downgrade` |
+//! | `Elastic` | registrations have no rack | `voting` |
+//! | `FaultModel` | registrations do not list their remembered defaults | `cleanup_defaults` |
+//! | `FaultModel` | replica sets do not record crashes, so a restart is unclean | `members` |
+//! | `FaultModel` | the founder has not recorded its crashes | `replicate`, `reassignment` |
+//! | `FaultModel` | elections prove nothing, so set-aside copies stay | `log::set_aside` |
 
-use super::decide::Refusal;
 use super::members::Registration;
 use super::metadata::Metadata;
+
+/// The oldest release that may run in one cluster with this one. `peers` refuses older nodes.
+pub const OLDEST_PEER: Release = Release {
+    name: "0.5.0",
+    version: MetadataVersion::Tiering,
+};
+
+/// A release of Thalweg.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    pub name: &'static str,
+    /// The highest version that it supports.
+    pub version: MetadataVersion,
+}
 
 /// What the nodes of a cluster may use, like Kafka's `metadata.version` (KIP-778). Each version
 /// includes the earlier ones.
 ///
-/// Nodes store and send only the `level`, and never convert one back: a newer node registers a
-/// level that has no variant here.
+/// Nodes store and send only the `level`, and never convert one back: a stored registration, or
+/// that of a newer node, may have a level without a variant here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum MetadataVersion {
-    /// Replication of existing topics.
-    Replication = 1,
-    /// Transactions that bump the producer epoch.
-    EpochBump = 2,
-    /// Config overrides of groups.
-    GroupConfigs = 3,
-    /// Produce forwarding to the new leader.
-    Forwarding = 4,
-    /// Queries of partition end offsets, for share group lag.
-    EndOffsets = 5,
-    /// Reassignments that add replicas.
-    Reassignment = 6,
-    /// Tracking of lost unreplicated partitions.
-    LostDisks = 7,
-    /// Repair of damaged ranges, detection of rolled-back disks, and unclean elections.
-    Repair = 8,
-    /// Relaxed replica sets, which commit records before the flush.
-    Relaxed = 9,
-    /// Users, ACLs and client quotas; peer frames for group lag and the console's summaries.
-    AccessAndMetrics = 10,
-    /// The removal of replicas, voters and nodes.
+    /// The removal of replicas, voters and nodes, and the balancer.
     Elastic = 11,
-    /// Sets whose replicas are on shards with different numbers.
-    MixedShards = 12,
-    /// Deadlines of commands, elections that compare each partition, whole leader epoch histories,
-    /// and planned leader changes that wait for the old leader.
-    LastCopy = 13,
-    /// The topic config `mirror.state`, and journal entries that a mirror has copied.
-    Mirror = 14,
     /// Clean elections that count as proof after a restart too, set-aside copies that expire, and
-    /// retention defaults that only the running brokers decide.
+    /// retention defaults that only the running brokers decide. Release 0.4.0 has this version.
     FaultModel = 15,
     /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
     Tiering = 16,
@@ -80,20 +75,10 @@ impl Metadata {
     pub fn supports(&self, version: MetadataVersion) -> bool {
         self.metadata_version() >= version.level()
     }
-
-    /// Fails with `NotPossible` if a registered node does not support `version`.
-    pub(super) fn require_version(&self, version: MetadataVersion) -> Result<(), Refusal> {
-        if self.registrations().all(|it| it.supports(version)) {
-            return Ok(());
-        }
-        let why = "some nodes run a version that does not know this";
-        Err(Refusal::NotPossible { why: why.into() })
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::MetadataVersion::{LastCopy, LostDisks, MixedShards, Repair};
     use super::*;
     use crate::snapshot;
     use crate::test_world::World;
@@ -108,20 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn both_releases_named_0_2_0_are_distinguished_by_their_levels() {
-        for (release, level, expected) in [
-            ("6786e400", 7, [true, false, false, false]),
-            ("32f8b9c7", 12, [true, true, true, false]),
-            ("0.3.0", 13, [true; 4]),
-        ] {
-            let metadata = with_peer_at(level);
+    fn the_manual_names_the_oldest_peer() {
+        let words = include_str!("../docs/upgrading.md").split_whitespace();
+        let manual = Vec::from_iter(words).join(" ");
+        let (name, level) = (OLDEST_PEER.name, OLDEST_PEER.version.level());
 
-            let versions = [LostDisks, Repair, MixedShards, LastCopy];
-            let supported = versions.map(|it| metadata.supports(it));
-            let allowed = versions.map(|it| metadata.require_version(it).is_ok());
+        let rule = format!("upgrades node by node from {name} (metadata version {level})");
 
-            assert_eq!([supported, allowed], [expected; 2], "{release}");
-        }
+        assert!(manual.contains(&rule), "{rule}");
     }
 
     #[test]

@@ -12,7 +12,6 @@ use super::change::ChangeKind;
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::reassignment::moved;
 use super::replicas::{MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
 use super::topic::Topic;
@@ -46,7 +45,7 @@ impl Metadata {
                 && set.kind.min_in_sync != set.clamped(self.broker_min_isr(set, configured))
         };
         let differing: BTreeSet<SetId> = self.sets().filter(differs).map(|set| set.id).collect();
-        if differing.is_empty() || !self.supports(MetadataVersion::Repair) {
+        if differing.is_empty() {
             return Vec::new();
         }
         let must_move = |topic: &&Arc<Topic>| {
@@ -66,7 +65,7 @@ impl Metadata {
         if topic.overrides.contains_key(MIN_ISR_KEY) {
             return Err(Refusal::Unchanged);
         }
-        let sets = self.change_min_isr(&mut topic, |set| self.broker_min_isr(set, configured))?;
+        let sets = self.change_min_isr(&mut topic, |set| self.broker_min_isr(set, configured));
         moved(topic, sets)
     }
 

@@ -7,7 +7,6 @@
 use super::decide::Refusal;
 use super::edit::{ConfigEdit, Edit, edited};
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::topic::{INTERNAL_TOPICS, Topic};
 use thalweg_log::{ConfigError, MIRROR_STATE, MirrorState, Overrides};
 
@@ -69,13 +68,6 @@ impl Metadata {
             let why = "cannot be set on an internal topic";
             return Err(ConfigError::MirrorState { why }.into());
         }
-        self.require_version(MetadataVersion::Mirror).map_err(|_| {
-            let (needed, found) = (MetadataVersion::Mirror.level(), self.metadata_version());
-            let why = format!(
-                "{MIRROR_STATE} needs metadata version {needed}, and the cluster has {found}: \
-                 upgrade all its nodes"
-            );
-            Refusal::NotPossible { why: why.into() }
-        })
+        Ok(())
     }
 }

@@ -17,7 +17,6 @@ use super::change::{Change, ChangeKind};
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
@@ -138,12 +137,11 @@ impl Metadata {
         loads
     }
 
-    /// Returns true if new replicas may lie on shards with other numbers. That prevents a
-    /// downgrade, so an upgraded cluster waits for its operator, as its balancer does.
+    /// Returns true if new replicas may lie on shards with other numbers. A cluster from before
+    /// the balancer waits for its operator, as the balancer does.
     pub fn may_mix_shards(&self) -> bool {
         let switch = self.broker_overrides(BrokerScope::Cluster).get(ENABLE_KEY);
-        let is_wanted = !self.members.may_downgrade || switch.is_some_and(|it| it == "true");
-        is_wanted && self.supports(MetadataVersion::MixedShards)
+        !self.members.may_downgrade || switch.is_some_and(|it| it == "true")
     }
 
     /// Returns true if a node can get a new replica of a partition that is on `shard` elsewhere.
@@ -170,11 +168,16 @@ impl Metadata {
         if sets.is_empty() && self.members.lost_journals.is_empty() {
             return Vec::new();
         }
-        let must_move = |topic: &&Arc<Topic>| {
-            topic.uses_set(|set| sets.contains(&set)) || !self.returned_partitions(topic).is_empty()
+        let command = |topic: &Arc<Topic>| {
+            let id = topic.id;
+            // Partitions whose shard is no longer missing get their leader back first.
+            if !self.returned_partitions(topic).is_empty() {
+                return Some(Command::RestoreReturnedPartitions { id });
+            }
+            let must_move = topic.uses_set(|set| sets.contains(&set));
+            must_move.then_some(Command::ReplaceMissingShards { id })
         };
-        let topics = self.topics().filter(must_move).take(topics_moved_max());
-        (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
+        Vec::from_iter(self.topics().filter_map(command).take(topics_moved_max()))
     }
 
     /// Returns the deletion of the sets without partitions that have a replica on a missing shard.
@@ -187,15 +190,19 @@ impl Metadata {
         (!sets.is_empty()).then_some(Command::DeleteSets { sets })
     }
 
-    /// Moves a topic's partitions to sets in which no replica is on a missing shard. Those whose
-    /// shard is no longer missing get their leader back first.
-    pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+    /// Moves a topic's `returned_partitions` to sets that their node leads.
+    pub(super) fn restore_returned_partitions(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
         let topic = self.require_topic(id)?;
         let returned = self.returned_partitions(topic);
-        if !returned.is_empty() {
-            return self.move_to_leaders(topic, returned.into_iter(), |_, _| {});
+        if returned.is_empty() {
+            return Err(Refusal::Unchanged);
         }
-        self.require_version(MetadataVersion::MixedShards)?;
+        self.move_to_leaders(topic, returned.into_iter(), |_, _| {})
+    }
+
+    /// Moves a topic's partitions to sets in which no replica is on a missing shard.
+    pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+        let topic = self.require_topic(id)?;
         let replaced = |before: &ReplicaSet| {
             let mut after = before.clone();
             self.replace_shards(&mut after, |replica| self.has_lost_shard(before, replica));

@@ -22,7 +22,6 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{Joining, ReplicaSet, SetId, SetKind};
@@ -78,19 +77,19 @@ impl ReplicaSet {
     }
 
     /// Returns the state in which this set's partitions begin their way to `target`. `kind` has the
-    /// configured min ISR. Without `may_move` the state must be one that older releases know.
-    pub(super) fn reassigned(mut self, target: &[NodeId], kind: &SetKind, may_move: bool) -> Self {
+    /// configured min ISR.
+    pub(super) fn reassigned(mut self, target: &[NodeId], kind: &SetKind) -> Self {
         let former = self.former();
         let mut removing = without(&self.nodes, target);
         // Beside a single in-sync replica, any copy of a record may be the only good one. So it
         // stays until the completion.
-        if former.iter().filter(|it| self.is_in_sync(**it)).count() > 1 || !may_move {
+        if former.iter().filter(|it| self.is_in_sync(**it)).count() > 1 {
             removing.retain(|node| former.contains(node) || self.may_be_needed(*node));
         }
         let nodes = [target, &removing].concat();
         let added = without(target, &former);
         // A cancellation could not restore the order from `Joining`.
-        let is_reordered = may_move && !added.is_empty() && without(target, &added) != former;
+        let is_reordered = !added.is_empty() && without(target, &added) != former;
         let min_in_sync = self.min_isr_while_joining(kind);
         self.joining = (!added.is_empty()).then_some(Joining {
             nodes: added,
@@ -166,7 +165,6 @@ impl Metadata {
         set: SetId,
         version: u32,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::Elastic)?;
         let source = self.set_at(set, version)?;
         if !source.is_target_ready() {
             return Err(Refusal::Outdated);

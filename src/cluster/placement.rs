@@ -11,7 +11,6 @@ use super::decide::Refusal;
 use super::layout::{Host, layout, rounds};
 use super::members::{Replicas, change_of_sets};
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::mixed_shards::NodeShard;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::weighted_layout::weighted_layout;
@@ -108,7 +107,6 @@ impl Metadata {
 
     /// Deletes those of these sets that have no partitions.
     pub(super) fn delete_sets(&self, ids: &[SetId]) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::Repair)?;
         let unused = BTreeSet::from_iter(ids.iter().filter(|id| self.set_load(**id) == 0));
         let sets = unused.into_iter().filter_map(|id| self.set(*id));
         change_of_sets(sets.map(|set| set.tombstone()).collect())

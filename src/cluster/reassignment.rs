@@ -41,7 +41,6 @@ impl Metadata {
         groups: &[ReassignedPartitions],
         kind: &SetKind,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::LastCopy)?;
         let lists = groups
             .iter()
             .flat_map(|group| (group.partitions.iter()).map(|it| (*it, group.replicas.as_ref())));
@@ -60,7 +59,6 @@ impl Metadata {
         let mut sets: Vec<ReplicaSet> = Vec::new();
         let mut locations = Vec::new();
         let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
-        let may_move = self.supports(MetadataVersion::Elastic);
         let mut shards = ShardChooser::new(self);
         for (partition, nodes) in lists {
             let mut location = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
@@ -68,7 +66,7 @@ impl Metadata {
             let nodes = nodes.cloned().unwrap_or_else(|| before.former());
             if before.target() != nodes {
                 self.check_target(&before, &nodes)?;
-                let mut wanted = before.clone().reassigned(&nodes, &kind, may_move);
+                let mut wanted = before.clone().reassigned(&nodes, &kind);
                 wanted.set_shards(&shards.choose(&before, &wanted.nodes));
                 location.shard = wanted.shard;
                 location.set = Some(self.target_set(wanted, &mut sets));
@@ -100,18 +98,14 @@ impl Metadata {
         &self,
         topic: &mut Topic,
         minimum: impl Fn(&ReplicaSet) -> u16,
-    ) -> Result<Vec<ReplicaSet>, Refusal> {
-        let sets = self.move_partitions(topic, |before| {
+    ) -> Vec<ReplicaSet> {
+        self.move_partitions(topic, |before| {
             let kind = SetKind {
                 min_in_sync: before.clamped(minimum(before)),
                 ..before.kind.clone()
             };
             (before.kind != kind).then(|| with_kind(before.clone(), kind))
-        });
-        if !sets.is_empty() {
-            self.require_version(MetadataVersion::Reassignment)?;
-        }
-        Ok(sets)
+        })
     }
 
     /// Moves each replicated partition for whose set `wanted` returns a new state. Returns the sets
@@ -155,6 +149,7 @@ impl Metadata {
         };
         let nodes = vec![founder];
         let mut set = ReplicaSet::new(SetId(0), location.shard, nodes, kind, self.leader_epoch);
+        // Below this version, the founder has kept no record of its crashes.
         set.unclean_epoch =
             (!self.supports(MetadataVersion::FaultModel)).then(|| self.next_epoch());
         let member = self.member(founder);
@@ -173,7 +168,7 @@ impl Metadata {
     /// Checks that a partition can be reassigned to these replicas.
     ///
     /// # Errors
-    /// `InvalidReplicas`, or `NotPossible` if the metadata version is too low.
+    /// `InvalidReplicas`.
     pub fn check_replicas(
         &self,
         location: PartitionLocation,
@@ -206,14 +201,7 @@ impl Metadata {
                 node.broker_id()
             ));
         }
-        let removed = before.nodes.iter().find(|node| !nodes.contains(node));
-        if let Some(node) = removed.filter(|_| !self.supports(MetadataVersion::Elastic)) {
-            return refusal(format!(
-                "the replica on broker {} cannot be removed until all nodes are upgraded",
-                node.broker_id()
-            ));
-        }
-        self.require_version(MetadataVersion::Reassignment)
+        Ok(())
     }
 
     /// Returns a set in the state `wanted` for partitions to move to: a matching set, an unused

@@ -14,7 +14,6 @@ use super::election::FlushMark;
 use super::history;
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::ReplicaSet;
 use super::topic::{PartitionLocation, Run, Topic};
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -83,14 +82,13 @@ impl Metadata {
             (*node, facts)
         });
         let epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(EPOCHS_SKIPPED));
-        let compares_partitions = self.supports(MetadataVersion::LastCopy);
         let sets = self.sets().map(|set| {
             let mut set = (**set).clone();
             set.leader = None;
             set.version += 1;
             (set.epoch, set.unclean_epoch) = (epoch, Some(epoch));
             set.had_unclean_election = true;
-            set.restrict_to(&survivors, compares_partitions);
+            set.restrict_to(&survivors);
             set
         });
         let mut sets = Some(sets.collect());
@@ -146,7 +144,7 @@ impl ReplicaSet {
     /// Lets only survivors lead, if any has a replica: those that were complete, or else all. If
     /// that leaves several, they compare their logs. The metadata may be too old to tell which
     /// were complete, so they compare each partition.
-    fn restrict_to(&mut self, survivors: &[NodeId], compares_partitions: bool) {
+    fn restrict_to(&mut self, survivors: &[NodeId]) {
         let mut best = self.nodes.clone();
         best.retain(|node| survivors.contains(node));
         if best.iter().any(|node| self.may_lead(*node)) {
@@ -161,7 +159,7 @@ impl ReplicaSet {
             _ => (Vec::new(), best),
         };
         self.candidates.restarted.clone_from(&self.eligible);
-        self.comparison.are_survivors = compares_partitions && !self.eligible.is_empty();
+        self.comparison.are_survivors = !self.eligible.is_empty();
     }
 }
 

@@ -33,7 +33,6 @@ impl Metadata {
             let why = "the only disk with its records was lost: see 'thalweg cluster elect'";
             return Err(Refusal::NotPossible { why: why.into() });
         }
-        self.require_version(MetadataVersion::Replication)?;
         // The change resets all sets of the topic to their leaders. One without a leader would
         // forget its eligible replicas, and need an unclean election.
         if topic.uses_set(|id| self.set(id).is_some_and(|set| set.leader.is_none())) {
@@ -62,6 +61,8 @@ impl Metadata {
     /// catch up on the newly replicated partitions before they rejoin.
     pub(super) fn reset_isr_to_leader(&mut self, topic: &Topic) {
         self.highest_epoch = self.next_epoch();
+        // Below this version, the founder has kept no record of its crashes. A replay of stored
+        // changes must reach the same state as the release that has written them.
         let doubts_founder = !self.supports(MetadataVersion::FaultModel);
         for id in topic.runs.iter().flat_map(|run| &run.sets) {
             if let Some(set) = self.members.sets.get_mut(id)

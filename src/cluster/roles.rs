@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::ReplicaSet;
 use super::roster::Roster;
 use thalweg_base::NodeId;
@@ -85,14 +84,11 @@ impl Metadata {
             None => self.check_not_removed(node)?,
             Some(_) if self.nodes.contains_key(&node) => return Err(Refusal::Unchanged),
             Some(address) => {
-                self.reuse_if_removed(node, roster)?;
+                Self::reuse_if_removed(node, roster);
                 roster.reserved.insert(node, address.clone());
             }
         }
         let is_new = roster.role(node) != request.role;
-        if is_new {
-            self.require_version(MetadataVersion::Elastic)?;
-        }
         roster.controllers.remove(&node);
         roster.brokers.remove(&node);
         match request.role {

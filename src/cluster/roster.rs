@@ -17,7 +17,6 @@ use super::command::Command;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetKind};
 use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
@@ -48,8 +47,7 @@ pub struct Roster {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub cordoned: BTreeSet<NodeId>,
     /// The nodes that the controller itself has cordoned, because they were down for long. It
-    /// empties them too, but they get new partitions like any node that is down. A release before
-    /// `MetadataVersion::Tiering` ignores this field, and so only stops emptying them.
+    /// empties them too, but they get new partitions like any node that is down.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub dead: BTreeSet<NodeId>,
     /// While the controller moves replicas: the bytes a second that a node receives for them.
@@ -153,21 +151,15 @@ impl Metadata {
 
     /// Decides on a join. `listed` are the ids in this node's `--peers`, which may yet register.
     pub fn admission(&self, request: &JoinRequest, listed: &[NodeId]) -> Admission {
-        if !self.supports(MetadataVersion::Elastic) {
-            let why = "some nodes of the cluster run a version that does not support --join";
-            return Admission::Refused(why.to_owned());
-        }
         let Some(node) = request.node else {
             return self.offer(&request.address, listed);
         };
         let (roster, id) = (self.roster(), node.0);
         if roster.removed.contains(&node) || roster.removing.contains(&node) {
-            return match request.is_chosen && self.may_reuse_ids() {
+            return match request.is_chosen {
                 true if roster.removed.contains(&node) => Admission::Reserving,
                 true => Admission::Deferred(format!("node {id} is being removed")),
-                false => Admission::Taken(format!(
-                    "node {id} was removed, and its id stays taken until all nodes are upgraded"
-                )),
+                false => Admission::Taken(format!("node {id} was removed")),
             };
         }
         if self.nodes.contains_key(&node) {
@@ -219,8 +211,7 @@ impl Metadata {
         let (mut roster, mut sets) = (self.roster().clone(), Vec::new());
         match command {
             RosterCommand::Reserve { address } => {
-                self.require_version(MetadataVersion::Elastic)?;
-                self.reuse_if_removed(node, &mut roster)?;
+                Self::reuse_if_removed(node, &mut roster);
                 if !self.nodes.contains_key(&node) {
                     roster.reserved.entry(node).or_insert(address.clone());
                 }
@@ -234,7 +225,6 @@ impl Metadata {
             }
             RosterCommand::FinishPromotion => drop(roster.promoting.remove(&node)),
             RosterCommand::RemoveVoter => {
-                self.require_version(MetadataVersion::Elastic)?;
                 self.check_not_removed(node)?;
                 self.check_other_may_vote(node)?;
                 roster.promoting.remove(&node);
@@ -265,7 +255,6 @@ impl Metadata {
     }
 
     fn check_promotion(&self, node: NodeId) -> Result<(), Refusal> {
-        self.require_version(MetadataVersion::Elastic)?;
         let why = if self.roster().role(node) == Role::Broker {
             "has process.roles=broker"
         } else if !self.is_live(node) || self.roster().removing.contains(&node) {
@@ -279,18 +268,9 @@ impl Metadata {
     /// Checks that a node can be removed.
     ///
     /// # Errors
-    /// `NotPossible` if it has replicas, which the message names, if no other node could vote, if
-    /// only its defaults keep some records, or if another node does not support removals.
+    /// `NotPossible` if it has replicas, which the message names, if no other node could vote, or
+    /// if only its defaults keep some records.
     pub fn check_removal(&self, node: NodeId) -> Result<(), Refusal> {
-        // An outdated node that is down must not prevent its own removal.
-        let counts = |(id, it): &(&NodeId, &Arc<super::Registration>)| {
-            **id != node || it.state != NodeState::Gone
-        };
-        let mut members = self.members.facts.iter().filter(counts);
-        if let Some((old, _)) = members.find(|(_, it)| !it.supports(MetadataVersion::Elastic)) {
-            let why = format!("node {} runs a version that cannot remove nodes", old.0);
-            return Err(impossible(why));
-        }
         self.check_no_replicas(node)?;
         self.check_others_keep_as_much(node)?;
         self.check_other_may_vote(node)
@@ -327,26 +307,13 @@ impl Metadata {
         Err(impossible(format!("only node {} can vote", node.0)))
     }
 
-    /// Returns true if an empty node may take the id of a removed one.
-    pub fn may_reuse_ids(&self) -> bool {
-        self.supports(MetadataVersion::LastCopy)
-    }
-
     /// Begins the next generation of the id in `roster`, if it belongs to a former node.
-    pub(super) fn reuse_if_removed(
-        &self,
-        node: NodeId,
-        roster: &mut Roster,
-    ) -> Result<(), Refusal> {
-        if !self.may_reuse_ids() {
-            return self.check_not_removed(node);
-        }
+    pub(super) fn reuse_if_removed(node: NodeId, roster: &mut Roster) {
         if roster.removed.remove(&node) {
             *roster.generations.entry(node).or_default() += 1;
             roster.controllers.remove(&node);
             roster.brokers.remove(&node);
         }
-        Ok(())
     }
 
     /// Checks that the id does not belong to a former node.

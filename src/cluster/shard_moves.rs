@@ -182,6 +182,25 @@ impl Metadata {
         self.shard_switches
     }
 
+    /// Returns true if the change takes a replica from a shard, or starts a move that will.
+    pub(super) fn removes_replica(&self, change: &ChangeKind) -> bool {
+        let ChangeKind::Moved { topic, sets } = change else {
+            return false;
+        };
+        let loses_replica = |(before, after): (PartitionLocation, PartitionLocation)| {
+            let Some(set) = sets.iter().find(|set| Some(set.id) == after.set) else {
+                return after.set.is_none() && after.shard != before.shard;
+            };
+            let former = before.set.and_then(|set| self.set(set));
+            let former = former.map_or(self.founder.as_slice(), |set| &set.nodes);
+            former.iter().any(|node| {
+                !set.target().contains(node) || set.shard_on(*node) != self.shard_on(*node, before)
+            })
+        };
+        let before = self.topic_by_id(topic.id);
+        before.is_some_and(|it| topic.moved_since(it).any(loses_replica))
+    }
+
     /// Returns the switch that would complete a move now, or `None` if the move is obsolete. A
     /// proposed switch can be committed only while this returns an equal one.
     pub fn shard_switch(&self, what: &ShardMove) -> Option<ShardSwitch> {

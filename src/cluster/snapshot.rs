@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::encode::{
-    BrokerConfigRecord, GroupConfigRecord, KIND_SNAPSHOT, Logged, TopicRecord, Unreadable, decode,
-    topic_of, topic_record, write_json,
+    BrokerConfigRecord, FORMAT, GroupConfigRecord, KIND_SNAPSHOT, Logged, TopicRecord, Unreadable,
+    decode, topic_of, topic_record, write_json,
 };
 use super::history::History;
 use super::members::Membership;
@@ -63,10 +63,10 @@ struct HeadRecord {
     members: Vec<Membership>,
     #[serde(default, skip_serializing_if = "Roster::is_empty")]
     roster: Roster,
-    /// `Members::may_downgrade`, unless the registrations imply it. Older releases ignore it.
+    /// `Members::may_downgrade`, unless the registrations imply it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_downgrade: bool,
-    /// `Members::lost_journals`. Older releases ignore it.
+    /// `Members::lost_journals`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     lost_journals: Vec<(ShardId, u64)>,
     /// The next replica set id, stored so that the ids of deleted sets are not reused.
@@ -74,8 +74,6 @@ struct HeadRecord {
     next_set: u32,
     #[serde(default, skip_serializing_if = "is_zero")]
     epochs_drawn: i32,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    has_removed_replicas: bool,
     #[serde(default, skip_serializing_if = "is_zero")]
     shard_switches: u32,
     #[serde(default, skip_serializing_if = "History::is_empty")]
@@ -96,7 +94,6 @@ pub(super) struct Writer {
     pub first: Index,
     /// Bytes of the parts so far.
     pub bytes: u64,
-    format: u8,
     head: HeadRecord,
     topics: Vec<Arc<Topic>>,
     groups: Vec<(Arc<str>, Arc<Overrides>)>,
@@ -132,7 +129,6 @@ impl Writer {
             may_downgrade: metadata.members.may_downgrade && !metadata.has_older_node(),
             lost_journals: Vec::from_iter(metadata.members.lost_journals.clone()),
             next_set: metadata.next_set,
-            has_removed_replicas: metadata.has_removed_replicas,
             shard_switches: metadata.shard_switches,
             history: metadata.history.clone(),
             tiers: metadata.tiers.clone(),
@@ -146,7 +142,6 @@ impl Writer {
         Self {
             first,
             bytes: 0,
-            format: metadata.snapshot_format(),
             head,
             topics: metadata.topics().cloned().collect(),
             groups: (metadata.group_configs.iter())
@@ -179,7 +174,7 @@ impl Writer {
                 .collect(),
             access: self.access.get(self.part as usize).cloned(),
         };
-        let mut out = vec![KIND_SNAPSHOT, self.format];
+        let mut out = vec![KIND_SNAPSHOT, FORMAT];
         out.extend_from_slice(&self.part.to_le_bytes());
         out.push(u8::from(last));
         write_json(&record, &mut out);
@@ -267,7 +262,6 @@ impl<'a> Part<'a> {
                 metadata.leader_epoch = LeaderEpoch(head.leader_epoch);
                 metadata.highest_epoch = LeaderEpoch(head.epochs_drawn.max(head.leader_epoch));
                 metadata.next_set = head.next_set;
-                metadata.has_removed_replicas = head.has_removed_replicas;
                 metadata.shard_switches = head.shard_switches;
                 metadata.history = head.history;
                 metadata.tiers = head.tiers;

@@ -7,7 +7,6 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::next_version;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
@@ -97,7 +96,6 @@ impl Metadata {
     /// Records that a replica of the set has lost records which no other one is known to have. A
     /// former replica may still have them, and then sets its log aside instead of deleting it.
     pub(super) fn note_lost_records(&self, id: SetId) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::LastCopy)?;
         let mut set = ReplicaSet::clone(self.set(id).ok_or(Refusal::Outdated)?);
         // A follower can leave without a new epoch, so the present one proves nothing either.
         let next = LeaderEpoch(set.epoch.0.saturating_add(1));
@@ -138,7 +136,7 @@ mod tests {
     }
 
     /// Returns a cluster with a topic that only the founder has.
-    fn with_unreplicated_topic(version: MetadataVersion) -> World {
+    fn with_unreplicated_topic(level: u16) -> World {
         let mut world = World::new(3, 1);
         world.apply(&Command::CreateTopic {
             name: "t".into(),
@@ -148,15 +146,16 @@ mod tests {
             configs: Default::default(),
         });
         world.fence(&[NodeId(3)]);
-        world.start_with(NodeId(3), |it| it.level = version.level());
+        world.start_with(NodeId(3), |it| it.level = level);
         world.create("other", 1, Replicas::Factor(3), 2);
         world
     }
 
     #[test]
-    fn the_first_replication_of_a_founders_topic_is_unclean_only_beside_an_older_node() {
-        for version in [MetadataVersion::Mirror, MetadataVersion::FaultModel] {
-            let id = with_unreplicated_topic(version).id("t");
+    fn the_first_replication_of_a_founders_topic_is_unclean_only_beside_an_older_registration() {
+        let tracked = crate::MetadataVersion::FaultModel.level();
+        for level in [tracked - 1, tracked] {
+            let id = with_unreplicated_topic(level).id("t");
             let reassign = Command::Reassign {
                 id,
                 first: 0,
@@ -165,12 +164,12 @@ mod tests {
             };
             let (factor, kind) = (3, kind(2));
             for command in [reassign, Command::ReplicateTopic { id, factor, kind }] {
-                let mut world = with_unreplicated_topic(version);
+                let mut world = with_unreplicated_topic(level);
 
                 world.apply(&command);
 
                 let is_unclean = world.set("t", 0).unclean_epoch.is_some();
-                assert_eq!(is_unclean, version == MetadataVersion::Mirror);
+                assert_eq!(is_unclean, level < tracked);
             }
         }
     }

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::topic::{INTERNAL_TOPICS, Topic};
 use thalweg_log::{ConfigError, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId, TopicConfig};
 
@@ -18,7 +17,6 @@ const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// What the cluster has in its bucket, besides the objects of tiered topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Tiers {
     /// The name of the identity object. Nothing is uploaded before it is set. It is forgotten with
     /// the last prefix, so that a cluster without objects can be given another bucket.
@@ -29,7 +27,6 @@ pub struct Tiers {
 
 /// A change of `Tiers` that a broker proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum TierCommand {
     /// Names the identity object, which the proposer has stored.
     SetIdentity(TierId),
@@ -157,13 +154,7 @@ impl Metadata {
         if INTERNAL_TOPICS.contains(&topic) {
             return Err(refused("an internal topic cannot be tiered"));
         }
-        self.require_version(MetadataVersion::Tiering).map_err(|_| {
-            let (needed, found) = (MetadataVersion::Tiering.level(), self.metadata_version());
-            refused(&format!(
-                "tiered storage needs metadata version {needed}, and the cluster has {found}: \
-                 upgrade all its nodes"
-            ))
-        })
+        Ok(())
     }
 }
 
@@ -173,7 +164,6 @@ mod tests {
     use crate::encode::{Logged, change_of, decode, encode_change};
     use crate::test_world::World;
     use crate::{Command, Replicas, snapshot};
-    use thalweg_base::NodeId;
 
     const ENABLE: (&str, &str) = (REMOTE_STORAGE_ENABLE, "true");
     const DELETE: (&str, &str) = (POLICY, "delete");
@@ -247,17 +237,5 @@ mod tests {
         assert_eq!(world.metadata.tiers.identity, Some(id(9)));
         tier(&mut world, TierCommand::RemoveTombstone(id(2))).expect("it has one");
         assert!(world.metadata.tiers.is_empty());
-    }
-
-    #[test]
-    fn no_topic_is_tiered_while_a_node_runs_an_earlier_release() {
-        let mut world = world();
-        world.fence(&[NodeId(2)]);
-        let level = MetadataVersion::FaultModel.level();
-        world.start_with(NodeId(2), |it| it.level = level);
-
-        let refusal = alter(&mut world, 1, &[ENABLE, DELETE]);
-
-        assert!(format!("{refusal:?}").contains("upgrade all its nodes"));
     }
 }

@@ -159,7 +159,7 @@ impl Voting {
         let voters: Vec<InRack<'_>> = view.voters.voters.iter().filter_map(in_rack).collect();
         let racks = voters.iter().chain(&learners).map(|(_, rack)| *rack);
         self.by_racks = Some((now, voter_racks::voters_max(racks)));
-        // An older release registers no rack.
+        // A registration that was stored below this version has no rack.
         let are_known = voters.len() == view.voters.voters.len()
             && view.known.supports(MetadataVersion::Elastic);
         let is_steady = view.roster.promoting.is_empty()

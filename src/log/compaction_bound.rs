@@ -18,9 +18,7 @@ impl Partitions {
         let partition = self.find(stream)?;
         let compacted = self.compacted.get(&stream);
         let former = self.damage.formerly_compacted.get(&stream);
-        // Under an older leader, a log that is fetched again would be set aside as a whole.
-        let may_fetch = !self.has_older_nodes || compacted.is_some_and(|it| it.refill.is_copying);
-        let must_fetch = may_fetch && self.has_missed_election(partition);
+        let must_fetch = self.has_missed_election(partition);
         let may_have_holes = compacted.is_some() || former > Some(&partition.local_start);
         may_have_holes.then(|| partition.end.plus(must_fetch.into()))
     }
@@ -28,7 +26,7 @@ impl Partitions {
     /// Returns the `compaction_bound` that a follower reports. If it has none but has missed an
     /// unclean election, it reports 0, because only the leader knows of holes in its own log.
     pub fn bound_to_report(&self, stream: StreamId) -> Option<Offset> {
-        let has_missed = !self.has_older_nodes && self.has_missed_election(self.find(stream)?);
+        let has_missed = self.has_missed_election(self.find(stream)?);
         self.compaction_bound(stream)
             .or(has_missed.then_some(Offset(0)))
     }

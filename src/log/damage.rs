@@ -60,8 +60,6 @@ pub struct DamagedRange {
 pub(super) struct Damage {
     /// Whether damage is tracked. A standalone node has no other copy to repair from.
     pub is_tracked: bool,
-    /// Whether every node of the cluster supports gap markers.
-    pub may_send_gaps: bool,
     /// The damaged ranges by stream and first offset. Those of one stream do not overlap.
     pub ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
     /// Pairs of a damaged range's key and a replica that reported having no copy of it.
@@ -374,8 +372,7 @@ impl Partitions {
             range.status != RepairStatus::Gap
                 && !damage.lacking.contains(&((stream, range.first), node))
         };
-        // Nodes that do not know gap markers do not know repair requests either.
-        damage.may_send_gaps && damage.ranges_of(stream).any(is_open)
+        damage.ranges_of(stream).any(is_open)
     }
 
     /// Records the outcome of an attempt for `from..until` of the range that holds `from`.
@@ -497,12 +494,6 @@ impl Partitions {
         marker.note != NO_PRODUCER
     }
 
-    /// Sets whether gap markers may be sent: a node of an older version would take one for a hole
-    /// that compaction has left.
-    pub fn allow_gap_markers(&mut self, is_allowed: bool) {
-        self.damage.may_send_gaps = is_allowed;
-    }
-
     /// Returns whether a follower that needs the record at `from` must wait for its repair.
     ///
     /// Once no reachable replica has the record, the follower gets a gap marker and repairs it
@@ -522,7 +513,7 @@ impl Partitions {
                 }
                 RepairStatus::Gap => true,
             };
-            !(may_skip && self.damage.may_send_gaps)
+            !may_skip
         })
     }
 

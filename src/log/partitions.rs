@@ -165,7 +165,8 @@ pub struct Partitions {
     pub disk_limits: DiskLimits,
     /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
-    /// Whether the cluster has a node below metadata version 15.
+    /// Whether a stored registration is below metadata version 15. The elections of that time prove
+    /// nothing, so a copy that is set aside meanwhile does not expire.
     pub has_older_nodes: bool,
     pub(super) decompression: Decompression,
 }

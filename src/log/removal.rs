@@ -168,12 +168,8 @@ impl Partitions {
         let expired = if is_clean { start } else { Offset(0) };
         let from = common_end.max(expired).max(partition.local_start);
         let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
-        // An older leader does not say which records of a compacted log it has.
-        let is_refill = self.has_older_nodes
-            && end <= partition.local_start
-            && partition.config.cleanup.compact;
         let is_proven = is_clean
-            && (from >= partition.high_watermark || is_refill)
+            && from >= partition.high_watermark
             && unproven.is_none_or(|streams| !streams.contains(&stream));
         self.check_removal(stream, from, is_proven)?;
         self.truncated += self.truncate_records(journal, slot, (start, end))?;

@@ -18,6 +18,9 @@ pub struct ClusterConfig {
     /// The random incarnation id of this process. It distinguishes restarts and copies of a data
     /// directory.
     pub process: u64,
+    /// The level of this node's highest `MetadataVersion`. Only the simulator sets another than the
+    /// latest, to stand for an earlier release.
+    pub level: u16,
     /// This node's advertised client listeners.
     pub listeners: Vec<ListenerAddress>,
     /// The incarnation of each shard's journal.
@@ -75,15 +78,10 @@ impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-    /// Returns the highest metadata version that this node supports.
-    pub fn metadata_version(&self) -> u16 {
-        #[cfg(feature = "testing")]
-        if let Some(older) = crate::testing::Overrides::get().older_release
-            && self.process <= older.last_process
-        {
-            return older.metadata_version;
-        }
-        MetadataVersion::LATEST.level()
+    /// Returns false only for a simulated node of an earlier release, which neither sends its level
+    /// in the handshake nor refuses a peer.
+    pub(crate) fn is_this_release(&self) -> bool {
+        self.level == MetadataVersion::LATEST.level()
     }
 
     /// Returns the configured address of a node.

@@ -9,7 +9,7 @@ use crate::discovery::SentQuery;
 use crate::fragments::{self, Reassembly, frame_bytes_max};
 use crate::hello::{Exporter, Greetings, Hello, Purpose};
 use crate::round_trips::RoundTrips;
-use thalweg_base::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
+use thalweg_base::limits::GREETING_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Ticks};
 use thalweg_framing::{Inbound, Outbound};
 use thalweg_runtime::event::Receive;
@@ -80,8 +80,6 @@ pub(crate) struct PeerConnection {
     pub last_received: Ticks,
     pub inbound: Inbound,
     pub outbound: Outbound,
-    /// False for a peer that runs a release without fragments.
-    pub uses_fragments: bool,
     pub reassembly: Reassembly,
     /// Whether the connection has carried other frames since the last heartbeat was sent.
     pub is_busy: bool,
@@ -100,7 +98,6 @@ impl PeerConnection {
             last_received: now,
             inbound: Inbound::of_peer(GREETING_BYTES_MAX),
             outbound: Outbound::default(),
-            uses_fragments: false,
             reassembly: Reassembly::default(),
             is_busy: false,
             round_trips: RoundTrips::default(),
@@ -110,13 +107,8 @@ impl PeerConnection {
     }
 
     /// Allows large frames, now that the peer has proven the secret.
-    pub fn authenticate(&mut self, purpose: Purpose) {
-        self.uses_fragments = purpose != Purpose::Legacy;
-        self.inbound.set_peer_max(if self.uses_fragments {
-            frame_bytes_max()
-        } else {
-            FRAME_BYTES_MAX
-        });
+    pub fn authenticate(&mut self) {
+        self.inbound.set_peer_max(frame_bytes_max());
     }
 
     /// Returns the peer's node id while the connection is part of a link.
@@ -139,7 +131,7 @@ impl PeerConnection {
     /// Queues one frame, in fragments if it is too large. Its pieces are not copied.
     pub fn send(&mut self, id: ConnectionId, frame: Vec<Bytes>, now: Ticks, out: &mut Vec<Send>) {
         let max = frame_bytes_max().as_usize();
-        if !self.uses_fragments || length_of(&frame) <= max {
+        if length_of(&frame) <= max {
             return self.outbound.send(id, with_length(frame), now, out);
         }
         let fragments = fragments::split(frame, max).into_iter();

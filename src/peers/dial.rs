@@ -126,7 +126,7 @@ impl Peers {
         match outcome {
             // The peer is responsible for dialling the link. This node only probes its incarnation
             // id.
-            Ok(id) if self.local_node > node => self.send_hello(id, node, Purpose::Legacy, context),
+            Ok(id) if self.local_node > node => self.send_hello(id, node, Purpose::Probe, context),
             Ok(id) => self.send_hello(id, node, Purpose::Link, context),
             Err(refusal) => {
                 contact.is_dialled = false;
@@ -156,6 +156,9 @@ impl Peers {
         let hello = self.hello(node, context);
         let mut greeting = hello.encode();
         purpose.append_to(&mut greeting);
+        if purpose != Purpose::Probe {
+            self.append_level(&mut greeting);
+        }
         let stage = if self.local_node > node {
             Stage::Probing(hello)
         } else {

@@ -1,7 +1,7 @@
 //! Encrypts a peer connection if both nodes can.
 //!
 //! A node that can encrypt marks the nonce of each of its hellos. The proofs cover both nonces, so
-//! removing a mark requires the peer secret. Older releases read it as an ordinary nonce. If
+//! removing a mark requires the peer secret. If
 //! both hellos are marked, TLS starts after the acceptor's response, with throwaway keys. The
 //! dialler and then the acceptor prove the secret for that TLS session. Only the marks decide: the
 //! purpose after a hello is not covered by the acceptor's first proof.
@@ -107,7 +107,7 @@ impl Peers {
         let throttle = self.plaintext_warnings.entry(remote.from).or_default();
         if throttle.allow(now, WARNING_INTERVAL) {
             thalweg_base::warn!(
-                "the link to node {} is not encrypted: that node runs an older release, or has \
+                "the link to node {} is not encrypted: that node has \
                  peer.encryption.enable=false or no peer.secret.file",
                 remote.from.0
             );

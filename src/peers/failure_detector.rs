@@ -5,7 +5,7 @@ use thalweg_base::liveness::{
     DISCONNECTED_TIMEOUT, INCARNATION_WAIT, REDIAL_WAIT_MAX, SESSION_TIMEOUT, SUSPECT_SILENCE,
     SUSPECT_WINDOW,
 };
-use thalweg_base::{LogThrottle, ShardId, Span, Ticks};
+use thalweg_base::{LogThrottle, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
 use crate::confirmation::RaftPosition;
@@ -57,34 +57,13 @@ pub struct Contact {
     pub(crate) is_dialled: bool,
     pub(crate) dial_at: Ticks,
     pub(crate) dial_wait: Span,
-    /// The number of consecutive dials accepted by a lower-numbered shard than this one.
-    pub(crate) misses: u32,
 }
-
-/// The misses per shard after which a legacy peer is assumed to lack shard `n`. If it has the
-/// shard, at least one dial in `n + 1` reaches it or a higher one, so the odds of an error are one
-/// in nine million.
-const MISSES_PER_SHARD_MAX: u32 = 16;
 
 impl Contact {
     pub(crate) fn new() -> Self {
         Self {
             dial_wait: REDIAL_WAIT_MAX,
             ..Self::default()
-        }
-    }
-
-    /// Handles a dial from shard `local` that reached shard `remote` of a legacy node, by
-    /// redialling immediately. If the node seems to lack the shard, keeps the normal backoff, since
-    /// it may restart with more.
-    pub(crate) fn missed(&mut self, remote: ShardId, local: ShardId, now: Ticks) {
-        self.misses = if remote < local {
-            self.misses.saturating_add(1)
-        } else {
-            0
-        };
-        if self.misses < MISSES_PER_SHARD_MAX * (u32::from(local.0) + 1) {
-            self.dial_at = now;
         }
     }
 
@@ -151,7 +130,7 @@ impl Contact {
         self.alive_at > since && now.since(self.alive_at) < SESSION_TIMEOUT
     }
 
-    /// Returns when the peer was last known to be alive. For older versions, which ignore pings,
+    /// Returns when the peer was last known to be alive. Until it has answered a ping,
     /// this is the last receive.
     pub(crate) fn last_alive(&self) -> Ticks {
         match self.alive_at {

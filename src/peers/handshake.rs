@@ -10,9 +10,12 @@ use crate::connection::{Role, Stage};
 use crate::discovery::query::is_query;
 use crate::handshake_probe::{encode_peers, request_for_peers};
 use crate::hello::{Greetings, HandshakeError};
-use crate::hello::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
+use crate::hello::{
+    Hello, Purpose, invalid_hello_reason, is_proven, level_after_purpose, prove, split_response,
+};
 use crate::{Context, LinkEvent, Peers, WARNING_INTERVAL};
 use thalweg_base::{NodeId, ShardId, Ticks};
+use thalweg_cluster::OLDEST_PEER;
 use thalweg_runtime::ConnectionId;
 
 impl Peers {
@@ -36,6 +39,13 @@ impl Peers {
             hello.offer_tls();
         }
         hello
+    }
+
+    /// Appends this node's level of `MetadataVersion` to a purpose.
+    pub(crate) fn append_level(&self, frame: &mut Vec<u8>) {
+        if self.config.is_this_release() {
+            frame.extend(self.config.level.to_le_bytes());
+        }
     }
 
     /// Handles the next frame of a handshake. `stage` was taken out of the connection.
@@ -104,8 +114,12 @@ impl Peers {
         let local = self.hello(remote.from, context);
         let mut response = local.encode();
         response.extend_from_slice(&prove(&self.config.secret, &local, &remote));
-        if purpose != Purpose::Legacy {
+        if purpose != Purpose::Probe {
             Purpose::Link.append_to(&mut response);
+        }
+        let remote_level = level_after_purpose(rest);
+        if remote_level.is_some() {
+            self.append_level(&mut response);
         }
         if request_for_peers(rest).is_some_and(|proof| self.is_proven(&remote, &remote, proof)) {
             response.extend(encode_peers(&self.config.peers));
@@ -115,6 +129,7 @@ impl Peers {
             local,
             remote,
             purpose,
+            remote_level,
             is_dialler: false,
         };
         if greetings.require_tls() {
@@ -133,18 +148,12 @@ impl Peers {
         now: Ticks,
     ) -> Result<(), HandshakeError> {
         let (remote, rest) = Hello::decode(frame).ok_or_else(|| invalid_hello_reason(frame))?;
-        let (proof, understood) = split_response(rest);
+        let (proof, after_proof) = split_response(rest);
         self.check(&remote)?;
         if remote.shard != self.shard.0 {
+            // The node lacks this shard. It may restart with more, so it is dialled again.
             self.set_stage(id, Stage::HelloSent(local, purpose));
             self.end(id);
-            // A legacy node responds from whichever shard accepted. For a newer node, the shard
-            // does not exist.
-            if let Some(contact) = self.contacts.get_mut(&remote.from)
-                && understood == Purpose::Legacy
-            {
-                contact.missed(ShardId(remote.shard), self.shard, now);
-            }
             self.dial(now);
             return Ok(());
         }
@@ -155,6 +164,7 @@ impl Peers {
             local,
             remote,
             purpose,
+            remote_level: level_after_purpose(after_proof),
             is_dialler: true,
         };
         if greetings.require_tls() {
@@ -162,8 +172,10 @@ impl Peers {
         }
         let proof = prove(&self.config.secret, &greetings.local, &greetings.remote);
         self.send(id, vec![proof.to_vec().into()], now);
-        // A legacy node has ignored the purpose.
-        greetings.purpose = understood;
+        if after_proof.is_empty() {
+            // The node has ignored the purpose, and is refused for that.
+            greetings.purpose = Purpose::Probe;
+        }
         self.complete(id, &greetings, now);
         Ok(())
     }
@@ -176,10 +188,14 @@ impl Peers {
             let dialled = greetings.is_dialler.then_some(remote.from);
             return self.refuse(id, dialled, "it runs on the disk of a removed node", now);
         }
+        if self.is_older(greetings) {
+            self.refuse_older(remote.from, now);
+            return self.end_handshake(id, greetings.dialled());
+        }
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
-        connection.authenticate(purpose);
+        connection.authenticate();
         match (greetings.is_dialler, connection.sibling(), purpose) {
             (true, Some(control), _) => self.pair(control, id, remote, now),
             (true, None, _) => self.establish_link(id, greetings, now),
@@ -219,6 +235,24 @@ impl Peers {
             }
             _ => {}
         }
+        self.end_handshake(id, dialled);
+    }
+
+    /// Records and logs that a node gets no link, because its release is too old.
+    pub(crate) fn refuse_older(&mut self, node: NodeId, now: Ticks) {
+        self.older.refused.get_or_insert(node);
+        if self.shard == ShardId::ZERO && self.may_warn(node, now) {
+            thalweg_base::error!(
+                "node {} is refused: as far as this node knows, it runs a release before {oldest}, \
+                 which cannot run beside this one. Upgrade every node to {oldest} first, or stop \
+                 all nodes of older releases and then start each with this one",
+                node.0,
+                oldest = OLDEST_PEER.name,
+            );
+        }
+    }
+
+    fn end_handshake(&mut self, id: ConnectionId, dialled: Option<NodeId>) {
         self.end(id);
         if let Some(contact) = dialled.and_then(|node| self.contacts.get_mut(&node)) {
             contact.is_dialled = false;
@@ -272,7 +306,7 @@ impl Peers {
 
     /// Establishes the link to a node over this connection.
     fn establish_link(&mut self, id: ConnectionId, greetings: &Greetings, now: Ticks) {
-        let (remote, purpose) = (&greetings.remote, greetings.purpose);
+        let remote = &greetings.remote;
         let node = remote.from;
         self.disconnect(node);
         self.warn_of_plaintext(remote, now);
@@ -280,7 +314,7 @@ impl Peers {
             return;
         };
         connection.stage = Stage::Up(node);
-        if self.shard == ShardId::ZERO && purpose != Purpose::Legacy {
+        if self.shard == ShardId::ZERO {
             connection.role = Role::Control {
                 number: greetings.dialler().number,
                 records: None,
@@ -296,7 +330,6 @@ impl Peers {
             contact.has_quorum = remote.has_quorum;
             contact.on_receive(now);
             contact.alive_at = Ticks(0);
-            contact.misses = 0;
             contact.has_ended = false;
             contact.is_dialled = false;
         }
@@ -314,14 +347,6 @@ impl Peers {
             }
             None => self.end(id),
         }
-    }
-
-    /// Returns whether the link to a node is one with release 0.2.0 (commit 6786e400), which sends
-    /// no `Purpose`. Commit 32f8b9c7 has the same version, and sends one.
-    pub fn has_legacy_link(&self, node: NodeId) -> bool {
-        let link = self.contacts.get(&node).and_then(|it| it.link);
-        let connection = link.and_then(|id| self.connections.get(&id));
-        connection.is_some_and(|it| !it.uses_fragments)
     }
 
     /// Returns the nonce of an open control connection that has no records connection yet.
@@ -387,6 +412,7 @@ mod tests {
             role: Default::default(),
             port: 9192,
             process: node.0.into(),
+            level: thalweg_cluster::MetadataVersion::LATEST.level(),
             listeners: Vec::new(),
             journals: Vec::new(),
             secret: SECRET.to_vec(),
@@ -411,13 +437,22 @@ mod tests {
         let (response, _) = Hello::decode(&peers.out[0].pieces[1]).expect("a hello");
         let proof = prove(SECRET, &hello, &response);
         peers.on_frame(id, proof.to_vec().into(), context);
-        assert!(peers.is_linked(DIALLER));
         peers
     }
 
     #[test]
-    fn both_releases_named_0_2_0_are_distinguished_by_their_hellos() {
-        assert!(accept(&[]).has_legacy_link(DIALLER), "6786e400");
-        assert!(!accept(&[1]).has_legacy_link(DIALLER), "32f8b9c7");
+    fn a_node_is_refused_without_a_purpose_or_with_a_level_below_the_oldest_peer() {
+        let oldest = OLDEST_PEER.version.level() as u8;
+        for (purpose, is_refused) in [
+            (&[][..], true),
+            (&[1], false),
+            (&[1, oldest - 1, 0], true),
+            (&[1, oldest, 0], false),
+        ] {
+            let peers = accept(purpose);
+
+            assert_eq!(peers.is_linked(DIALLER), !is_refused, "{purpose:?}");
+            assert_eq!(peers.older_node(), is_refused.then_some(DIALLER));
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! A handshake probe, which checks whether a node has the same secret. The prober disconnects
 //! before sending its proof, so no link results.
 //!
-//! A probe may also request the node's peer list. The request follows the hello's purpose, where
-//! older releases ignore it. It consists of a proof over the hello alone, so that only holders of
+//! A probe may also request the node's peer list. The request follows the hello's purpose.
+//! It consists of a proof over the hello alone, so that only holders of
 //! the secret learn the addresses. That proof is not valid for a link, which covers the hellos of
 //! two different nodes.
 
@@ -61,8 +61,7 @@ impl HandshakeProbe {
         framed(&greeting)
     }
 
-    /// Decodes the peer list in a response. Returns `None` if the node has another secret or runs a
-    /// release that sends no list.
+    /// Decodes the peer list in a response. Returns `None` if the node has another secret.
     pub fn peers_in(response: &[u8]) -> Option<Vec<Peer>> {
         let (_, rest) = Hello::decode(response)?;
         let mut list = In(rest.get(size_of::<Proof>() + PURPOSE_BYTES..)?);
@@ -94,7 +93,9 @@ impl HandshakeProbe {
 
 /// Returns the proof of a peer list request, if `rest`, the bytes after a `Hello`, contains one.
 pub(crate) fn request_for_peers(rest: &[u8]) -> Option<&[u8]> {
-    let proof = rest.get(PURPOSE_BYTES..).filter(|proof| !proof.is_empty());
+    let proof = rest
+        .get(PURPOSE_BYTES..)
+        .filter(|it| it.len() == size_of::<Proof>());
     proof.filter(|_| Purpose::decode(rest) == Some(Purpose::Link))
 }
 
@@ -151,11 +152,7 @@ mod tests {
         let hello = HandshakeProbe::new(NodeId(2), NodeId(1), 9).hello;
         let mut response = hello.encode();
         response.extend_from_slice(&prove(b"secret", &hello, &requester));
-        assert_eq!(
-            HandshakeProbe::peers_in(&response),
-            None,
-            "an earlier release"
-        );
+        assert_eq!(HandshakeProbe::peers_in(&response), None, "no purpose");
         Purpose::Link.append_to(&mut response);
         assert_eq!(HandshakeProbe::peers_in(&response), None, "another secret");
         let (node, host, port) = (NodeId(3), "c".to_owned(), 9192);

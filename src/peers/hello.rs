@@ -61,8 +61,7 @@ pub struct Hello {
     pub has_quorum: bool,
     /// The sender's `Metadata::cluster_name`, or empty if it has none.
     pub cluster: String,
-    /// The generation of the sender's id in its metadata (`Roster::generations`). It is sent only
-    /// if it is above 0, so only to releases that know it.
+    /// The generation of the sender's id in its metadata (`Roster::generations`). 0 is not sent.
     pub generation: u32,
 }
 
@@ -125,14 +124,12 @@ impl Hello {
     }
 }
 
-/// The purpose of a connection. It follows the dialler's `Hello`, where a legacy node ignores it. A
-/// node that understands it appends `Link` to the proof in its response.
+/// The purpose of a connection. It follows the dialler's `Hello`, and the acceptor appends `Link`
+/// to the proof in its response. A level may follow either: see `level_after_purpose`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// No bytes. The sender is a probe, or release 0.2.0 (commit 6786e400), which has one
-    /// connection for each link, knows no fragments, and answers from whichever shard accepted the
-    /// connection.
-    Legacy,
+    /// No bytes. The sender only checks who listens, and no link results.
+    Probe,
     /// The first connection of a link.
     Link,
     /// The records connection of the link whose first hello had this nonce.
@@ -142,7 +139,7 @@ pub enum Purpose {
 impl Purpose {
     pub fn append_to(self, frame: &mut Vec<u8>) {
         match self {
-            Self::Legacy => {}
+            Self::Probe => {}
             Self::Link => frame.push(1),
             Self::Records { link } => {
                 frame.push(2);
@@ -155,7 +152,7 @@ impl Purpose {
     /// forward compatibility.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first() {
-            None => Some(Self::Legacy),
+            None => Some(Self::Probe),
             Some((1, _)) => Some(Self::Link),
             Some((2, rest)) => {
                 let link = u128::from_le_bytes(*rest.first_chunk()?);
@@ -166,12 +163,18 @@ impl Purpose {
     }
 }
 
-/// Splits the bytes after a response's `Hello` into the proof, and `Link` or `Legacy`.
-pub fn split_response(bytes: &[u8]) -> (&[u8], Purpose) {
-    match bytes.split_at_checked(size_of::<Proof>()) {
-        Some((proof, [1, ..])) => (proof, Purpose::Link),
-        _ => (bytes, Purpose::Legacy),
-    }
+/// Decodes the sender's level of `MetadataVersion`, from bytes that begin with a purpose. Release
+/// 0.5.0 sends no level and ignores one. A probe that requests the peers has a proof in its place.
+pub(crate) fn level_after_purpose(bytes: &[u8]) -> Option<u16> {
+    let mut purpose = Vec::new();
+    Purpose::decode(bytes)?.append_to(&mut purpose);
+    let rest = &bytes[purpose.len()..];
+    In(rest).u16().filter(|_| rest.len() != size_of::<Proof>())
+}
+
+/// Splits the bytes after a response's `Hello` into the proof, and the rest from the purpose on.
+pub fn split_response(bytes: &[u8]) -> (&[u8], &[u8]) {
+    bytes.split_at(size_of::<Proof>().min(bytes.len()))
 }
 
 /// What the plaintext part of a handshake has exchanged.
@@ -181,6 +184,8 @@ pub(crate) struct Greetings {
     pub remote: Hello,
     /// The purpose after the dialler's hello.
     pub purpose: Purpose,
+    /// The level of `MetadataVersion` that the other node has sent.
+    pub remote_level: Option<u16>,
     pub is_dialler: bool,
 }
 
@@ -352,7 +357,7 @@ mod tests {
         assert!(!right.is_proven(b"secret", &prove(b"secret", &one, &two)));
         for wrong in [
             transcript(&two, &one, Purpose::Link, &[1; 32]),
-            transcript(&one, &two, Purpose::Legacy, &[1; 32]),
+            transcript(&one, &two, Purpose::Probe, &[1; 32]),
             transcript(&one, &two, Purpose::Link, &[2; 32]),
         ] {
             assert!(!wrong.is_proven(b"secret", &proof));
@@ -371,17 +376,25 @@ mod tests {
     }
 
     #[test]
-    fn a_purpose_round_trips_and_a_response_without_one_is_legacy() {
+    fn a_purpose_round_trips_with_and_without_a_level() {
         let records = Purpose::Records { link: 7 << 100 };
-        for purpose in [Purpose::Legacy, Purpose::Link, records] {
+        for purpose in [Purpose::Probe, Purpose::Link, records] {
             let mut bytes = Vec::new();
             purpose.append_to(&mut bytes);
             assert_eq!(Purpose::decode(&bytes), Some(purpose));
+            assert_eq!(level_after_purpose(&bytes), None);
+            if purpose != Purpose::Probe {
+                bytes.extend(17_u16.to_le_bytes());
+                assert_eq!(Purpose::decode(&bytes), Some(purpose));
+                assert_eq!(level_after_purpose(&bytes), Some(17));
+            }
         }
         assert_eq!(Purpose::decode(&[2, 0]), None);
-
-        assert_eq!(split_response(&[1; 32]), (&[1; 32][..], Purpose::Legacy));
-        assert_eq!(split_response(&[1; 33]), (&[1; 32][..], Purpose::Link));
+        assert_eq!(
+            level_after_purpose(&[1; 33]),
+            None,
+            "a request for the peers"
+        );
     }
 
     #[test]

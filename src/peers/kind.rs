@@ -11,36 +11,28 @@ pub const MARKER_WRITTEN: u8 = 68;
 pub const VERIFY: u8 = 69;
 /// The response to `VERIFY`, `ADD_PARTITIONS` and `VERIFY_AT`.
 pub const VERIFIED: u8 = 70;
-/// Supported from `MetadataVersion::EpochBump` on.
 pub const ADD_PARTITIONS: u8 = 71;
-/// Rejects a duplicate process. Older versions treat it as malformed and redial.
+/// Rejects a duplicate process.
 pub const DUPLICATE_NODE: u8 = 72;
 /// A part of a frame that is too large for the link.
 pub const FRAGMENT: u8 = 73;
 /// Wraps a replication or repair frame of a relayed link with the shards of its sender and its
-/// receiver. Supported from `MetadataVersion::MixedShards` on.
+/// receiver.
 pub const RELAYED: u8 = 74;
 pub const REPAIR: u8 = 80;
 /// Wraps a `VERIFY` or `ADD_PARTITIONS` frame with a token and the newest stream it refers to.
-/// Supported from `MetadataVersion::Repair` on.
 pub const VERIFY_AT: u8 = 88;
 pub const SHARE_REQUEST: u8 = 96;
 /// The response to `SHARE_REQUEST`, `DEAD_LETTERS` and `END_OFFSETS`.
 pub const SHARE_RESPONSE: u8 = 97;
-/// Supported by nodes that support group configs.
 pub const DEAD_LETTERS: u8 = 98;
-/// Supported from `MetadataVersion::EndOffsets` on.
 pub const END_OFFSETS: u8 = 99;
-/// This and the next three are supported from `MetadataVersion::AccessAndMetrics` on.
 pub const BACKLOGS: u8 = 100;
 pub const BACKLOGS_RESPONSE: u8 = 101;
 pub const CHANGES: u8 = 102;
 pub const CHANGES_RESPONSE: u8 = 103;
-/// Supported from `MetadataVersion::AccessAndMetrics` on.
 pub const SUMMARY: u8 = 104;
-pub const FORWARDED_BATCH: u8 = 112;
-pub const FORWARDED_BATCH_RESPONSE: u8 = 113;
-/// This and the next are supported from `MetadataVersion::Elastic` on.
+// 112 and 113 were used for forwarded batches.
 pub const BALANCE: u8 = 123;
 pub const BALANCE_RESPONSE: u8 = 124;
 

@@ -23,7 +23,7 @@
 //! quorum traffic and has two: the *control connection* for heartbeats and Raft messages, and the
 //! *records connection* for everything else. Heartbeats therefore never queue behind records, in
 //! this process or in a kernel. Frames are ordered within each connection, and the link closes when
-//! either does. A link to a legacy node (`Purpose::Legacy`) has one connection.
+//! either does.
 //!
 //! Start reading at `Peers`, then `dial`, then `handshake`.
 
@@ -37,6 +37,7 @@ mod handshake;
 mod handshake_probe;
 mod hello;
 mod migration;
+mod older_nodes;
 
 mod fragments;
 pub mod kind;
@@ -49,7 +50,6 @@ mod isolation;
 mod round_trips;
 
 mod discovery;
-mod downgrades;
 mod membership_log;
 mod missing_nodes;
 
@@ -59,7 +59,6 @@ pub mod testing;
 pub use config::{ClusterConfig, Peer, PeerTls, PeerUpdate};
 pub use discovery::PendingJoin;
 pub use discovery::join::{JoinClient, JoinProgress};
-pub use downgrades::Downgrades;
 pub use failure_detector::{Contact, Liveness};
 pub use handshake_probe::{HandshakeProbe, ProbeResult};
 pub use hello::is_peer_greeting;
@@ -91,6 +90,7 @@ use duplicates::DuplicateRejection;
 use hello::invalid_hello_reason;
 use kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, JOINED, is_control};
 use migration::Migrations;
+use older_nodes::OlderNodes;
 
 const WARNING_INTERVAL: Span = Span::seconds(60);
 
@@ -148,6 +148,7 @@ pub struct Peers {
     plaintext_warnings: BTreeMap<NodeId, LogThrottle>,
     contacts: BTreeMap<NodeId, Contact>,
     discovery: Discovery,
+    older: OlderNodes,
     /// Dials in flight. One for a records connection names its control connection.
     dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
     dial_failures: DialFailures,
@@ -181,6 +182,7 @@ impl Peers {
             shard,
             contacts: others.map(|peer| (peer.node, Contact::new())).collect(),
             discovery: Discovery::new(local_node, &config.peers),
+            older: OlderNodes::default(),
             config,
             pool,
             cluster: String::new(),

@@ -9,17 +9,8 @@ use thalweg_base::ByteCount;
 /// How the simulated nodes of one thread differ from real ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Overrides {
-    pub older_release: Option<OlderRelease>,
     /// The size above which a frame travels in fragments, in place of `LINK_FRAME_BYTES_MAX`.
     pub link_frame_bytes_max: Option<ByteCount>,
-}
-
-/// Makes processes claim an older metadata version. The simulator numbers its processes in the
-/// order of their starts, so a node is upgraded by starting it after `last_process`.
-#[derive(Clone, Copy, Debug)]
-pub struct OlderRelease {
-    pub metadata_version: u16,
-    pub last_process: u64,
 }
 
 thread_local! {

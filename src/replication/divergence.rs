@@ -17,7 +17,7 @@ pub struct Reported {
     /// does not know any then.
     requested: BTreeSet<StreamId>,
     pub refills: BTreeMap<StreamId, RefillStart>,
-    /// See `Partitions::bound_to_report`. Empty below metadata version 13.
+    /// See `Partitions::bound_to_report`.
     pub compaction_bounds: BTreeMap<StreamId, Offset>,
     /// The set's `had_unclean_election` when those bounds arrived.
     pub had_unclean_election: bool,
@@ -114,7 +114,7 @@ impl Reported {
                     found.discarded.extend(is_discarded.then_some(stream));
                     if is_discarded && may_have_last_copy(follower, storage) {
                         found.unproven.push(stream);
-                    } else if is_stale && !storage.partitions.has_older_nodes {
+                    } else if is_stale {
                         found.ends.extend(common.map(|end| (stream, start, end)));
                     }
                     // Without a common offset the follower truncates the whole log.

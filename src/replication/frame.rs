@@ -33,7 +33,8 @@ const NEEDS_SPACE: u8 = 24;
 /// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
 /// `version` is the sender's `Metadata::version`. A follower handles the frame only once its own is
-/// at least as high. In `Begin` and `Holds` it is `None` below metadata version 8.
+/// at least as high. Release 0.5.0 omits it from `Begin` and `Holds` while a stored registration is
+/// below metadata version 8, and then names no sets in `Entries` either.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// From the leader: starts log reconciliation by requesting the follower's offsets and leader
@@ -66,8 +67,8 @@ pub enum Frame {
         is_last: bool,
     },
     /// From the leader: a truncation request, with the log start and end offset per partition. The
-    /// remaining records are committed once the write group `group` is. From metadata version 15
-    /// on, a log that is fetched again is listed twice, first with the end of the common records.
+    /// remaining records are committed once the write group `group` is. A log that is fetched
+    /// again is listed twice, first with the end of the common records.
     Align {
         set: SetId,
         epoch: LeaderEpoch,
@@ -100,7 +101,6 @@ pub enum Frame {
 
 /// Identifies one log reconciliation of a replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Round {
     pub set: SetId,
     pub epoch: LeaderEpoch,
@@ -127,8 +127,7 @@ pub struct Entries {
     pub group: Sequence,
     /// The leader's `Metadata::version`.
     pub version: u64,
-    /// The replica set of each row, and then of each of `starts`, as the leader knows it. Empty
-    /// below metadata version 8.
+    /// The replica set of each row, and then of each of `starts`, as the leader knows it.
     pub sets: Vec<SetRun>,
     /// New log start offsets.
     pub starts: Vec<(StreamId, Offset)>,

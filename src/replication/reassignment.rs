@@ -9,7 +9,7 @@ use super::isr::has_caught_up;
 use super::leader::LeaderState;
 use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks};
-use thalweg_cluster::{Command, Metadata, MetadataVersion, SetId};
+use thalweg_cluster::{Command, Metadata, SetId};
 
 /// The time after which the completion is requested again, for further topics or after a failure.
 const COMPLETION_RETRY: Span = Span::millis(500);
@@ -35,7 +35,7 @@ impl Replicator {
             Role::Leads(_) | Role::Follows { .. } => None,
         });
         let mut ready: Vec<SetId> = ready.collect();
-        if ready.is_empty() || !metadata.supports(MetadataVersion::Elastic) {
+        if ready.is_empty() {
             return Vec::new();
         }
         let partitions = &mut *storage.partitions;

@@ -10,7 +10,7 @@ use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Now, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
 use thalweg_journal::StreamId;
-use thalweg_log::{History, LeaderEpoch, LogError, Offset, RELEASED_EPOCHS_MAX, RefillStart};
+use thalweg_log::{History, LeaderEpoch, LogError, Offset, RefillStart};
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -55,7 +55,7 @@ impl Replicator {
             return;
         }
         state.reset_follower(node);
-        let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
+        let (epoch, version) = (state.set.epoch, Some(self.version));
         let is_replica = node != self.local_node && state.set.nodes.contains(&node);
         if let Some(link) = self
             .links
@@ -97,7 +97,6 @@ impl Replicator {
     pub(super) fn reconcile_early(&mut self, set: SetId, peer: NodeShard) {
         let link = self.links.get(&peer).filter(|link| link.is_up);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
-            && self.hides_set_changes
             && link.is_some_and(|link| !link.sending.sets.contains_key(&set))
             && !self.offline.contains(peer)
             && state.reconciled_early.insert(peer.node, self.version) != Some(self.version)
@@ -138,9 +137,7 @@ impl Replicator {
         (*is_aligned, *is_compared) = (false, true);
         let all = storage.partitions.stored_histories(set);
         let refill = |stream| Some((stream, storage.partitions.refill_from(stream, from.node)?));
-        let copied = all
-            .iter()
-            .filter(|it| self.has_long_histories && it.start < it.end);
+        let copied = all.iter().filter(|it| it.start < it.end);
         let bound = |stream| Some((stream, storage.partitions.bound_to_report(stream)?));
         let bounds = Vec::from_iter(copied.clone().filter_map(|it| bound(it.stream)));
         for bounds in bounds.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
@@ -182,7 +179,7 @@ impl Replicator {
                 set: round.set,
                 epoch: round.epoch,
                 round: round.number,
-                version: self.frame_version(),
+                version: Some(self.version),
                 histories,
                 is_last,
             };
@@ -239,7 +236,7 @@ impl Replicator {
     ) {
         let set = round.set;
         self.retry_gaps_on_new_link(from, storage);
-        let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
+        let may_lead = self.may_lead(set, from.node);
         let is_newer = version > Some(self.version);
         let Some(reported) = self.reported(from, round) else {
             return;
@@ -260,7 +257,7 @@ impl Replicator {
             return self.reconcile_later(set, from);
         }
         let ends = reported.earlier_epochs_to_request(storage.partitions);
-        if may_request && !ends.is_empty() {
+        if !ends.is_empty() {
             return self.out.push(from, Frame::Earlier(round, ends));
         }
         let differences = reported.find_divergence(&local, may_lead, storage);
@@ -325,7 +322,7 @@ impl Replicator {
         for stream in refilled {
             (storage.partitions).offer_refill(stream, RefillStart { version, group });
         }
-        if self.has_long_histories && !streams.is_empty() {
+        if !streams.is_empty() {
             self.out.push(from, Frame::Unproven(set, epoch, streams));
         }
         let truncate = Frame::Align {
@@ -387,19 +384,12 @@ impl Replicator {
             self.refuse(from, set, epoch);
             return Ok(());
         }
-        let has_all_epochs = self.has_long_histories;
-        if is_electable
-            && let Err(distrust) = check_truncation(set, epoch, has_all_epochs, ends, storage)
-        {
+        if is_electable && let Err(distrust) = check_truncation(set, epoch, ends, storage) {
             // The leader retries until it is replaced, or until this node learns that it has left
             // the ISR.
             self.proposals.push(distrust);
             self.refuse(from, set, epoch);
             return Ok(());
-        }
-        if !has_all_epochs {
-            let streams = unproven_under_older_leader(ends, storage);
-            storage.partitions.note_unproven(set, &streams);
         }
         if let Err(error) = truncate_logs(set, ends, storage) {
             self.on_log_error(set, error)?;
@@ -421,11 +411,9 @@ impl Replicator {
 
 /// Checks that a truncation removes no committed records, and none that were recovered at startup
 /// and so may be committed. The error is the proposal to replace the leader, which lacks them.
-/// `has_all_epochs` is false if the leader may run a release that keeps only its newest epochs.
 fn check_truncation(
     set: SetId,
     epoch: LeaderEpoch,
-    has_all_epochs: bool,
     ends: &[(StreamId, Offset, Offset)],
     storage: &ShardStorage<'_>,
 ) -> Result<(), IsrChange> {
@@ -433,15 +421,8 @@ fn check_truncation(
     // A partition that has left the set may have grown since, under another leader.
     let is_in_set = |stream| storage.partitions.set_of(stream) == Some(set);
     for (stream, start, end) in ends.iter().filter(|it| is_in_set(it.0)) {
-        let is_shown = storage.partitions.has_shown(*stream, *start.max(end));
-        // Such a leader truncates the whole log if it has forgotten all its epochs. That does not
-        // show that it has lost records.
-        let is_unproven = is_shown && !has_all_epochs && {
-            let history = storage.partitions.history_below(*stream, Offset(i64::MAX));
-            history.is_some_and(|it| *end <= it.start && may_be_forgotten(&it, epoch))
-        };
-        is_committed |= is_shown && !is_unproven;
-        is_recovered |= is_unproven || storage.partitions.has_found(*stream, *start.max(end));
+        is_committed |= storage.partitions.has_shown(*stream, *start.max(end));
+        is_recovered |= storage.partitions.has_found(*stream, *start.max(end));
     }
     is_recovered &= !is_planted("recovered records truncated");
     if (is_committed || is_recovered) && !is_planted("committed records truncated") {
@@ -452,36 +433,6 @@ fn check_truncation(
         });
     }
     Ok(())
-}
-
-/// Returns true if the leader's `epoch` is at least 32 above the last epoch in `history`. Releases
-/// before metadata version 13 keep only 32 epochs, so such a leader may know none of the
-/// follower's.
-fn may_be_forgotten(history: &History, epoch: LeaderEpoch) -> bool {
-    let last = history.epochs.last();
-    last.is_some_and(|(last, _)| epoch.0.abs_diff(last.0) as usize >= RELEASED_EPOCHS_MAX)
-}
-
-/// Returns the partitions whose records must be set aside under a leader that sends no
-/// `Frame::Unproven`, although no high watermark may show that they are committed.
-///
-/// Such a leader truncates a whole log if it has forgotten its epochs, and scrubs nothing first. A
-/// follower cannot tell that from the refill of a compacted log. After a crash it cannot tell a
-/// tail from committed records either. Other tails go: rolling upgrades leave them, and a copy
-/// would prevent the downgrade.
-fn unproven_under_older_leader(
-    ends: &[(StreamId, Offset, Offset)],
-    storage: &ShardStorage<'_>,
-) -> Vec<StreamId> {
-    let (partitions, journal) = (&*storage.partitions, &*storage.journal);
-    let unproven = ends.iter().filter(|(stream, start, end)| {
-        let range = journal.range(*stream);
-        let is_whole = range.is_some_and(|(first, _)| *end <= first.into());
-        let from = *start.max(end);
-        is_whole && partitions.has_shown(*stream, from)
-            || !journal.was_closed() && partitions.has_found(*stream, from)
-    });
-    unproven.map(|(stream, ..)| *stream).collect()
 }
 
 /// Truncates a set's logs to these start and end offsets. It is idempotent, so it can be retried.

@@ -144,13 +144,6 @@ pub struct Replicator {
     pub(super) version: u64,
     /// The last `version` in which no topic had to leave a relaxed set that this shard leads.
     pub(super) version_without_moves: u64,
-    /// Whether all nodes support the frames of metadata version 8.
-    pub(super) has_new_frames: bool,
-    /// Whether all nodes keep every leader epoch, and support the frames of metadata version 13.
-    pub(super) has_long_histories: bool,
-    /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
-    /// tick. It is on from metadata version 12, with which replicas move all the time.
-    pub(super) hides_set_changes: bool,
     pub(super) index: SetIndex,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
@@ -195,9 +188,6 @@ impl Replicator {
             process: None,
             version: 0,
             version_without_moves: 0,
-            has_new_frames: false,
-            has_long_histories: false,
-            hides_set_changes: false,
             index: SetIndex::default(),
             roles: BTreeMap::new(),
             active: Vec::new(),
@@ -256,11 +246,6 @@ impl Replicator {
         self.process = Some(process);
     }
 
-    /// Returns the `version` field for `Frame::Begin` and `Frame::Holds`.
-    pub(super) fn frame_version(&self) -> Option<u64> {
-        self.has_new_frames.then_some(self.version)
-    }
-
     /// Returns true if this shard leads the set, and the set reaches min ISR.
     pub fn can_commit(&self, set: SetId) -> bool {
         matches!(self.roles.get(&set), Some(Role::Leads(state)) if state.set.has_min_isr())
@@ -291,9 +276,6 @@ impl Replicator {
     ) -> Vec<AckToken> {
         self.inputs += 1;
         self.version = metadata.version();
-        self.has_new_frames = metadata.supports(MetadataVersion::Repair);
-        self.has_long_histories = metadata.supports(MetadataVersion::LastCopy);
-        self.hides_set_changes = metadata.supports(MetadataVersion::MixedShards);
         storage.partitions.has_older_nodes = !metadata.supports(MetadataVersion::FaultModel);
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
@@ -303,9 +285,7 @@ impl Replicator {
         self.mixed_sets = mixed.map(|set| (set.id, Arc::clone(set))).collect();
         self.update_offline_replicas(metadata);
         self.drop_deleted_sets(metadata, storage);
-        let relaxed =
-            (metadata.supports(MetadataVersion::Relaxed)).then(|| self.index.relaxed.clone());
-        (storage.partitions).set_relaxed_sets(relaxed.unwrap_or_default());
+        (storage.partitions).set_relaxed_sets(self.index.relaxed.clone());
         let mut refused = Vec::new();
         self.active.clear();
         for set in local {
@@ -377,7 +357,7 @@ impl Replicator {
             _ => {}
         }
         // A coordinator loads its partition again, and must not get the results of older writes.
-        if leads && self.hides_set_changes && !set.kind.is_internal {
+        if leads && !set.kind.is_internal {
             storage.lead_on(set);
         } else {
             refused.extend(storage.begin_epoch(set, leads));

@@ -110,9 +110,6 @@ impl Replicator {
                 entries.starts.push((stream, start.into()));
             }
         }
-        if !self.has_new_frames {
-            entries.sets.clear();
-        }
         if entries.rows.is_empty() && entries.starts.is_empty() {
             return;
         }
@@ -255,9 +252,7 @@ impl Replicator {
                 payloads: slices.into_iter().map(|slice| slice.payload).collect(),
             };
             if let Some(Role::Leads(state)) = self.roles.get(&set) {
-                if self.has_new_frames {
-                    entries.name_set(set, state.set.epoch, entries.payloads.len() + 1);
-                }
+                entries.name_set(set, state.set.epoch, entries.payloads.len() + 1);
                 if state.priority_of(peer.node) != CatchUpPriority::Awaited {
                     let bytes = entries.payloads.iter().map(Bytes::len).sum();
                     let frame = sending.frames_sent() + 1;

@@ -17,9 +17,9 @@ use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::voting::Voting;
-use thalweg_cluster::{Command, Metadata, MetadataVersion, NodeShard, NodeState, QuorumLog, Topic};
+use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, Topic, enrolled_level};
 use thalweg_journal::Journal;
-use thalweg_peers::{Downgrades, FencedLeaders, LinkEvent, MembershipLog, Peers, StartupWaitLog};
+use thalweg_peers::{FencedLeaders, LinkEvent, MembershipLog, Peers, StartupWaitLog};
 use thalweg_replication::{
     ChangedSets, FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
 };
@@ -83,7 +83,6 @@ pub struct ClusterState {
     /// Each node's newest summary until it is reported, or `None` while metrics have no reader.
     pub(super) summaries: Option<BTreeMap<NodeId, Arc<[u8]>>>,
     pub(super) voting: Voting,
-    pub(super) downgrades: Downgrades,
 }
 
 impl ClusterState {
@@ -121,7 +120,6 @@ impl ClusterState {
             balancer: None,
             summaries: None,
             voting: Voting::default(),
-            downgrades: Downgrades::default(),
         }))
     }
 
@@ -133,11 +131,9 @@ impl ClusterState {
     fn link_began(&mut self, node: NodeId, journal: &Journal, now: Now) {
         self.peers_changed = true;
         self.membership_log.link_began(node);
-        if !self.downgrades.holds_back(node, &self.peers) {
-            self.replicator.link_began(node, journal, now);
-            let process = self.peers.contact(node).map_or(0, |it| it.process);
-            self.relayed.relay.on_connected(node, process);
-        }
+        self.replicator.link_began(node, journal, now);
+        let process = self.peers.contact(node).map_or(0, |it| it.process);
+        self.relayed.relay.on_connected(node, process);
         self.peers.announce_joined(node, now.ticks);
     }
 
@@ -170,6 +166,9 @@ impl ClusterState {
             self.peers.send_to(node, message.encode(), now.ticks);
         }
         if let Some(quorum) = quorum {
+            // An empty node learns the releases of its peers from their metadata. This must precede
+            // its registration, which is among these messages.
+            self.peers.follow_releases(quorum.metadata(), now.ticks);
             for (node, message) in quorum.take_messages() {
                 let message = PeerMessage::Raft(message.into());
                 self.peers.send_to(node, message.encode(), now.ticks);
@@ -205,7 +204,7 @@ impl ClusterState {
                 let events = self.repairer.take_events();
                 if !events.is_empty() {
                     report_repairs(&events, metadata);
-                    reports = owner.lost_record_reports(&events, metadata);
+                    reports = owner.lost_record_reports(&events);
                 }
             }
             None => self.repairer.decline_requests(),
@@ -222,15 +221,8 @@ impl ClusterState {
     }
 
     /// Sends the console's summary to each node whose link has capacity for it.
-    pub(super) fn share_summary(&mut self, summary: Arc<[u8]>, metadata: &Metadata, now: Ticks) {
-        if !metadata.supports(MetadataVersion::AccessAndMetrics) {
-            return;
-        }
-        // A process that has not registered yet may run an older release.
-        let registered = self.peers.contacts().filter(|(node, contact)| {
-            (metadata.member(*node)).is_some_and(|it| it.process == contact.process)
-        });
-        let mut ready: Vec<NodeId> = registered.map(|(node, _)| node).collect();
+    pub(super) fn share_summary(&mut self, summary: Arc<[u8]>, now: Ticks) {
+        let mut ready: Vec<NodeId> = self.peers.contacts().map(|(node, _)| node).collect();
         ready.retain(|node| !self.peers.is_congested(*node, now));
         let frame = PeerMessage::Summary(Bytes::from_owner(summary)).encode();
         for node in ready {
@@ -303,8 +295,7 @@ impl ClusterState {
                 thalweg_base::error!(
                     ?set,
                     "this disk has lost records, so another replica takes over; they are truncated \
-                     if they were never committed, or else repaired once every node runs this \
-                     version"
+                     if they were never committed, or else repaired"
                 );
                 let by = to;
                 Command::DistrustLeader { set, epoch, by }
@@ -376,7 +367,9 @@ impl Shard {
         self.turn.timers.set(cluster.tick_at, Timer::Peers);
         let metadata = self.metadata.image();
         let version = metadata.map_or(0, Metadata::version);
-        cluster.downgrades.follow(metadata, &mut cluster.peers);
+        if let Some(metadata) = metadata.filter(|_| self.controller.is_none()) {
+            cluster.peers.follow_releases(metadata, now);
+        }
         cluster.peers.note_version(version, now);
         let process_of = |node| Some(metadata?.member(node)?.process);
         cluster.peers.set_registered(process_of);
@@ -401,6 +394,7 @@ impl Shard {
         if self.controller.is_some() {
             self.follow_members();
             self.exit_if_duplicate();
+            self.exit_if_cluster_is_older();
             self.find_quorum();
             self.run_controller();
             self.run_balancer();
@@ -496,6 +490,9 @@ impl Shard {
                 let Some(controller) = &mut self.controller else {
                     return;
                 };
+                if enrolled_level(&message).is_some_and(|it| !peers.admit(from, it, now.ticks)) {
+                    return;
+                }
                 controller.set_time(now.ticks);
                 if controller.is_undecided() && !controller.was_standalone() {
                     // A quorum leader is admitting this node.
@@ -520,11 +517,6 @@ impl Shard {
                     self.complete_request(id, response);
                 }
             }
-            PeerMessage::ForwardedBatch(id) => {
-                peers.send_to(from, PeerMessage::BatchRejected(id).encode(), now.ticks)
-            }
-            // This version forwards no batches.
-            PeerMessage::BatchRejected(_) => peers.disconnect(from),
         }
     }
 

@@ -172,8 +172,8 @@ impl Machine for Shard {
     }
 
     fn share_summary(&mut self, summary: Arc<[u8]>) {
-        if let (Some(cluster), Some(image)) = (&mut self.cluster, self.metadata.image()) {
-            cluster.share_summary(summary, image, self.turn.now.ticks);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.share_summary(summary, self.turn.now.ticks);
         }
     }
 

@@ -10,7 +10,7 @@ use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
 use thalweg_cluster::voting::has_surplus_voter;
-use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
+use thalweg_cluster::{Change, Command, Membership, Metadata, OLDEST_PEER, QuorumLog};
 use thalweg_peers::{
     Contact, LeaderChanges, MembershipEvent, PeerUpdate, Peers, PendingJoin, fence_reason,
 };
@@ -19,11 +19,14 @@ use thalweg_wire::awaited::Awaited;
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
 use super::machine::Shard;
+use super::message::Message;
 use super::metadata::controller::Controller;
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
+/// The same code for a node whose cluster runs a release before `OLDEST_PEER`.
+const EXIT_OLDER_CLUSTER: u8 = EXIT_REMOVED;
 
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
@@ -109,7 +112,7 @@ impl Shard {
     /// Completes the registration of this node's role. Runs on shard 0, before clients are served.
     pub(super) fn follow_role(&mut self) {
         let (view, node) = (self.view(), self.config.node);
-        // Older releases know no roles, so a node with both says so only if it has had another.
+        // Both roles are the default, so a node with both says so only if it has had another.
         let recorded = view
             .cluster_metadata()
             .map(|metadata| metadata.roster().role(node));
@@ -170,6 +173,29 @@ impl Shard {
                 self.config.node.0
             );
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
+        }
+    }
+
+    /// Exits if this node has refused an older one, and has never run in the cluster with a release
+    /// that refuses it. Its data then stays as the older release can open it. A node that has run
+    /// in the upgraded cluster goes on, so that one forgotten node cannot prevent its restart.
+    pub(super) fn exit_if_cluster_is_older(&mut self) {
+        let Some(older) = self.cluster.as_ref().and_then(|it| it.peers.older_node()) else {
+            return;
+        };
+        let member = self
+            .metadata
+            .image()
+            .and_then(|it| it.member(self.config.node));
+        if !member.is_some_and(|it| it.supports(OLDEST_PEER.version)) {
+            thalweg_base::error!(
+                "this node exits without joining the cluster of node {}, which runs on. To undo \
+                 the upgrade, start this node with its former release",
+                older.0
+            );
+            self.lifecycle.exit_code = Some(EXIT_OLDER_CLUSTER);
+            // No shard has served a client yet, so none needs to wait for this one.
+            self.turn.broadcast(|| Message::Drained);
         }
     }
 

@@ -328,15 +328,12 @@ impl Shard {
 
 /// Returns the name for a cluster that this process creates: see `with_incarnation`.
 ///
-/// Release 0.2.0 (commit 6786e400) would show the whole name to clients. So a cluster that it could
-/// run, a former single node or a list of nodes with both roles, gets only its id if that is
-/// random. So does one in which a node runs that release.
+/// A former single node, or a list of nodes with both roles, gets only its id if that is random.
 fn name_of_new_cluster(config: &ShardConfig, peers: &Peers, was_standalone: bool) -> String {
     let (id, cluster) = (&config.cluster_id, peers.config());
     let is_combined_list = cluster.role == Role::Combined && cluster.peers.len() > 1;
-    let may_downgrade = (was_standalone || is_combined_list) && !config.broker.is_cluster_id_fixed;
-    let has_older_node = (peers.contacts()).any(|(node, _)| peers.has_legacy_link(node));
-    if may_downgrade || has_older_node || is_planted("a cluster is named by its id") {
+    let is_id_unique = (was_standalone || is_combined_list) && !config.broker.is_cluster_id_fixed;
+    if is_id_unique || is_planted("a cluster is named by its id") {
         return id.clone();
     }
     with_incarnation(id, cluster.process)
@@ -387,9 +384,8 @@ fn change_voters(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks)
         let is_admitted = cluster.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
         if is_linked && (!quorum.voters().contains(node) || is_empty) {
-            // The node registers only once it is a learner. A legacy node cannot read a roster.
+            // The node registers only once it is a learner.
             if let Some(peer) = cluster.peers.peer(node)
-                && !cluster.peers.has_legacy_link(node)
                 && let Some(join) = quorum.metadata().join_of_listed(node, peer.address())
             {
                 quorum.propose_as_controller(&join);

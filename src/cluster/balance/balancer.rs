@@ -409,8 +409,7 @@ impl Condition {
         let mut takers = hosts.filter(|(node, _)| metadata.takes_replicas(*node));
         condition.capacity = takers.clone().map(|(_, host)| host.shards).sum();
         let missing = takers.find(|(node, it)| !it.is_available && metadata.keeps_replicas(*node));
-        condition.fault = (metadata.has_older_node().then_some(Hold::OlderVersion))
-            .or(emptying.map(Hold::Emptying))
+        condition.fault = (emptying.map(Hold::Emptying))
             .or(missing.map(|(node, _)| Hold::Missing(*node)))
             .or(is_behind.then_some(Hold::UnderReplicated));
         condition

@@ -17,7 +17,6 @@ use super::balancer::Context;
 use super::protocol::{DownNode, Hold};
 use super::state::BalanceCommand;
 use crate::metadata::Metadata;
-use crate::metadata_version::MetadataVersion;
 use crate::replicas::ReplicaSet;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
@@ -30,7 +29,7 @@ const RETRY_MAX: Span = Span::seconds(30);
 /// Why the replicas of a node that is down stay where they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// `Hold::Off`, `Hold::Upgraded` or `Hold::OlderVersion`.
+    /// `Hold::Off` or `Hold::Upgraded`.
     Held(Hold),
     SeveralDown,
     NoSource,
@@ -90,8 +89,6 @@ impl DeadNodes {
             };
             let obstacle = if down.iter().any(is_outage) && !is_planted("a lost rack is replaced") {
                 Some(Obstacle::SeveralDown)
-            } else if !metadata.may_list_as_dead(node) {
-                Some(Obstacle::Held(Hold::OlderVersion))
             } else {
                 replicas.why_none_can_move()
             };
@@ -204,17 +201,6 @@ impl Metadata {
     /// Returns true if the balancer leaves replicas on this node.
     pub(super) fn keeps_replicas(&self, node: NodeId) -> bool {
         self.takes_replicas(node) && !self.roster().dead.contains(&node)
-    }
-
-    /// Returns true if a node may be listed in `Roster::dead`. Its own version does not count,
-    /// because a node that has died during an upgrade must be replaced too. If it returns, it
-    /// ignores that list.
-    pub(super) fn may_list_as_dead(&self, node: NodeId) -> bool {
-        let mut others = self.members.facts.iter().filter(|it| *it.0 != node);
-        let dead = &self.roster().dead;
-        !self.has_older_node()
-            && others
-                .all(|(other, it)| it.supports(MetadataVersion::Tiering) || dead.contains(other))
     }
 
     /// Returns true if the node is not live, or is a broker whose storage is offline.

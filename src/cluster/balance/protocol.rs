@@ -13,7 +13,8 @@ pub enum BalanceRequest {
     /// To the controller: returns the plan with this number, or a later one. `None` begins one.
     /// 0 waits for none while a node is down, because `cluster status` needs `Report::down_nodes`.
     Plan(Option<u64>),
-    /// To the controller: balances without waiting for the delay.
+    /// From a client: balances without waiting for the delay. The node that gets this or one of the
+    /// next two proposes a `BalanceCommand`.
     Start,
     Cordon(NodeId),
     Uncordon(NodeId),
@@ -22,8 +23,7 @@ pub enum BalanceRequest {
         shard: ShardId,
         from: usize,
     },
-    /// To a node that is to be removed: returns what a shard stores. Needs
-    /// `MetadataVersion::LastCopy`.
+    /// To a node that is to be removed: returns what a shard stores.
     Stored(ShardId),
 }
 
@@ -79,7 +79,6 @@ pub struct Report {
 
 /// What happens to the replicas of a broker that is down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DownNode {
     pub node: NodeId,
     /// `waiting`, `blocked`, `moving`, `replaced` or `cordoned`. It is a text, so that a later
@@ -162,6 +161,7 @@ impl Reason {
 /// Why the balancer starts no move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hold {
+    /// Only a controller of release 0.5.0 reports this.
     OlderVersion,
     /// The node is fenced or shutting down, or its storage is offline.
     Missing(NodeId),

@@ -21,7 +21,7 @@ pub enum BalanceCommand {
     /// Sets `Roster::move_rate`.
     Throttle(Option<u64>),
     /// Ends the balancer's delay. It changes no metadata, and is a command so that it has a
-    /// deadline: see `QuorumLog::take_balance_start`. Needs `MetadataVersion::LastCopy`.
+    /// deadline: see `QuorumLog::take_balance_start`.
     Start,
     /// Adds a node that is down to `Roster::dead`. Only the controller proposes this and the next.
     CordonDead(NodeId),
@@ -37,7 +37,6 @@ impl ReplicaSet {
 
 impl Metadata {
     pub(crate) fn decide_balance(&self, command: BalanceCommand) -> Result<ChangeKind, Refusal> {
-        self.require_version(MetadataVersion::Elastic)?;
         let mut roster = self.roster().clone();
         match command {
             BalanceCommand::Cordon(node) => {
@@ -50,7 +49,7 @@ impl Metadata {
             BalanceCommand::CordonDead(node) => {
                 // The command may have been deferred during a transfer of leadership.
                 let is_down = self.nodes.contains_key(&node) && self.is_down(node);
-                if !is_down || !self.may_list_as_dead(node) {
+                if !is_down {
                     return Err(Refusal::Outdated);
                 }
                 roster.dead.insert(node);
@@ -76,7 +75,7 @@ impl Metadata {
         Err(Refusal::NotPossible { why: why.into() })
     }
 
-    /// Returns true if a registered node does not support `MetadataVersion::Elastic`.
+    /// Returns true if a stored registration is from before the balancer.
     pub(crate) fn has_older_node(&self) -> bool {
         let mut members = self.registrations();
         members.any(|it| !it.supports(MetadataVersion::Elastic))

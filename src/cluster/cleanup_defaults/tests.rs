@@ -4,6 +4,10 @@ use crate::roles::Role;
 use crate::test_world::World;
 use thalweg_base::random::Random;
 
+/// The level from which registrations list their remembered defaults, and that of release 0.3.0.
+const CURRENT: u16 = MetadataVersion::FaultModel.level();
+const OLDER: u16 = CURRENT - 1;
+
 fn defaults(values: [&str; 3]) -> CleanupDefaults {
     let pairs = KEYS.iter().zip(values);
     CleanupDefaults::parse(&pairs.map(|(a, b)| (a.to_string(), b.to_owned())).collect())
@@ -14,22 +18,22 @@ fn a_value_that_is_not_understood_deletes_nothing() {
     assert_eq!(defaults(["shred", "5", "9"]), CleanupDefaults::KEEP_ALL);
 }
 
-fn restart(world: &mut World, node: u16, version: MetadataVersion, retention: Option<&str>) {
+fn restart(world: &mut World, node: u16, version: u16, retention: Option<&str>) {
     world.fence(&[NodeId(node)]);
     start(world, node, version, retention);
 }
 
-fn start(world: &mut World, node: u16, version: MetadataVersion, retention: Option<&str>) {
+fn start(world: &mut World, node: u16, version: u16, retention: Option<&str>) {
     let value = retention.map(|it| ("retention.ms".to_owned(), it.to_owned()));
     world.start_with(NodeId(node), |it| {
-        it.level = version.level();
+        it.level = version;
         it.cleanup_defaults = Some(Overrides::from_iter(value));
         it.remembered_defaults = Some(BTreeSet::new());
     });
 }
 
 /// Restarts the nodes 1 to 3 twice, so that each registers while all run `version`.
-fn restart_all(world: &mut World, version: MetadataVersion, retentions: [&str; 3]) {
+fn restart_all(world: &mut World, version: u16, retentions: [&str; 3]) {
     for (node, retention) in (1..=3).zip(retentions).cycle().take(6) {
         restart(world, node, version, Some(retention));
     }
@@ -44,10 +48,10 @@ fn a_disagreement_from_before_the_upgrade_keeps_its_rules_until_it_ends_or_chang
         (["6", "6", "7"], true),
     ] {
         let mut world = World::new(3, 1);
-        restart_all(&mut world, MetadataVersion::Mirror, differing);
+        restart_all(&mut world, OLDER, differing);
 
         for retentions in [differing, between, differing] {
-            restart_all(&mut world, MetadataVersion::FaultModel, retentions);
+            restart_all(&mut world, CURRENT, retentions);
         }
         world.fence(&[NodeId(3)]);
 
@@ -66,9 +70,9 @@ fn a_disagreement_from_before_the_upgrade_keeps_its_rules_until_it_ends_or_chang
 
 #[test]
 fn the_only_broker_with_a_remembered_default_stays_a_broker() {
-    for version in [MetadataVersion::Mirror, MetadataVersion::FaultModel] {
+    for version in [OLDER, CURRENT] {
         let mut world = World::new(3, 1);
-        restart_all(&mut world, MetadataVersion::Mirror, ["-1"; 3]);
+        restart_all(&mut world, OLDER, ["-1"; 3]);
         for (node, retention) in [
             (1, None),
             (2, None),
@@ -89,14 +93,11 @@ fn the_only_broker_with_a_remembered_default_stays_a_broker() {
 
 #[test]
 fn a_fenced_broker_counts_only_in_an_outage_or_with_a_default_from_before_the_upgrade() {
-    for (former, expected) in [
-        (MetadataVersion::Mirror, 3),
-        (MetadataVersion::FaultModel, 2),
-    ] {
+    for (former, expected) in [(OLDER, 3), (CURRENT, 2)] {
         let mut world = World::new(3, 1);
         restart(&mut world, 3, former, Some("-1"));
         for node in [3, 3, 2, 1] {
-            restart(&mut world, node, MetadataVersion::FaultModel, None);
+            restart(&mut world, node, CURRENT, None);
         }
 
         world.fence(&[NodeId(3)]);
@@ -108,7 +109,7 @@ fn a_fenced_broker_counts_only_in_an_outage_or_with_a_default_from_before_the_up
 
 #[test]
 fn the_only_broker_with_a_key_that_keeps_a_topic_stays_until_the_others_have_a_value() {
-    let version = MetadataVersion::FaultModel;
+    let version = CURRENT;
     let mut world = World::new(3, 1);
     restart_all(&mut world, version, ["-1"; 3]);
     (1..=2).for_each(|node| restart(&mut world, node, version, None));
@@ -216,13 +217,13 @@ fn after_random_restarts_a_fenced_broker_counts_only_in_an_outage_or_against_abs
     for seed in 0..20 {
         let mut random = Random::with_seed(seed);
         let mut world = World::new(3, 1);
-        restart_all(&mut world, MetadataVersion::FaultModel, ["5"; 3]);
+        restart_all(&mut world, CURRENT, ["5"; 3]);
         let mut given = [Some("5"); 4];
         for _ in 0..30 {
             let node = NodeId(1 + random.below(3) as u16);
             if !world.metadata.is_live(node) {
                 let retention = [None, Some("-1"), Some("5")][random.below(3) as usize];
-                start(&mut world, node.0, MetadataVersion::FaultModel, retention);
+                start(&mut world, node.0, CURRENT, retention);
                 given[usize::from(node.0)] = retention;
                 let expected = defaults(["delete", "-1", retention.unwrap_or("604800000")]);
                 assert_eq!(

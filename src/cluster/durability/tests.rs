@@ -84,22 +84,6 @@ fn a_request_is_refused_for_a_relaxed_topic_and_for_an_older_version_of_the_set(
 }
 
 #[test]
-fn after_a_downgrade_the_controller_moves_topics_from_relaxed_sets_without_an_elr() {
-    for (fenced, stays) in [(&[C][..], false), (&[B, C], true)] {
-        let mut world = with_relaxed_topic();
-        world.fence(fenced);
-
-        world.start_with(C, |facts| {
-            facts.level = MetadataVersion::Relaxed.level() - 1
-        });
-        run_controller(&mut world);
-
-        assert_eq!(relaxed(&world), [stays; 2]);
-        assert!(world.metadata.flushed_topics_in_relaxed_sets().is_empty());
-    }
-}
-
-#[test]
 fn the_command_without_a_set_keeps_its_encoding() {
     let json = r#"{"ApplyDurability":{"id":"00000000-0000-0000-0000-000000000007"}}"#;
     let (id, flushed) = (Uuid::from_u128(7), None);

@@ -196,17 +196,6 @@ fn a_replica_that_was_only_fenced_leads_at_once() {
 }
 
 #[test]
-fn no_report_is_awaited_from_a_node_of_an_older_version() {
-    let mut world = stopped_in_turn();
-    world.start(A);
-    assert_eq!(leader(&world), None);
-
-    world.start_with(B, |facts| facts.level = MetadataVersion::Repair.level() - 1);
-
-    assert_eq!(leader(&world), Some(A));
-}
-
-#[test]
 fn an_unclean_election_takes_the_longest_log_and_only_the_named_partition() {
     let mut world = with_topic(1);
     [C, B, A].into_iter().for_each(|node| world.fence(&[node]));

@@ -108,7 +108,7 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             journals: vec![5, 6],
             troubled: Vec::from_iter((node == NodeId(2)).then_some(ShardId(1))),
             room: (node == NodeId(2)).then_some(3),
-            level: MetadataVersion::Reassignment.level(),
+            level: MetadataVersion::LATEST.level(),
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
@@ -188,7 +188,7 @@ fn a_hundred_thousand_partitions_encode_in_under_400_bytes() {
 
 #[test]
 fn an_entry_in_a_newer_format_is_rejected() {
-    assert!(decode(&[KIND_CHANGE, FORMAT_LAST_COPY + 1, b'{', b'}']).is_err());
+    assert!(decode(&[KIND_CHANGE, FORMAT + 1, b'{', b'}']).is_err());
     assert!(decode(&[KIND_SNAPSHOT + 1, FORMAT]).is_err());
     assert!(decode(&[]).is_err());
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::test_world::{World, kind};
-use crate::{Replicas, snapshot};
+use crate::{MetadataVersion, Replicas, snapshot};
 use thalweg_base::random::Random;
 
 /// Creates the nodes 1, 2 and so on, with these numbers of shards.
@@ -165,25 +165,11 @@ fn a_copy_that_follows_the_changes_has_the_shards_of_its_node() {
 }
 
 #[test]
-fn shards_are_not_mixed_while_a_node_runs_an_older_version() {
-    let mut world = world_of(&[4, 2, 4]);
-    world.fence(&[NodeId(3)]);
-    world.start_with(NodeId(3), |it| {
-        it.level = MetadataVersion::MixedShards.level() - 1
-    });
-
-    world.create("t", 24, Replicas::Factor(3), 2);
-
-    let mut sets = world.metadata.sets();
-    assert!(sets.all(|set| set.other_shards.is_empty() && set.shard < ShardId(2)));
-}
-
-#[test]
 fn an_upgraded_cluster_mixes_shards_only_once_its_operator_has_turned_balancing_on() {
     let mut world = world_of(&[4, 2, 4]);
     for level in [
-        crate::MetadataVersion::AccessAndMetrics.level(),
-        MetadataVersion::MixedShards.level(),
+        MetadataVersion::Elastic.level() - 1,
+        MetadataVersion::LATEST.level(),
     ] {
         world.fence(&[NodeId(3)]);
         world.start_with(NodeId(3), |it| it.level = level);

@@ -217,21 +217,6 @@ fn a_move_survives_a_snapshot_and_a_change_of_min_isr_and_takes_no_new_topic() {
     assert_eq!(world.set("u", 0).moving, None);
 }
 
-#[test]
-fn no_replica_is_removed_while_a_node_runs_an_older_version() {
-    let mut world = world(&[1, 2, 3]);
-    world.move_to(&[1, 2]);
-    world.fence(&[NodeId(5)]);
-
-    world.start_with(NodeId(5), |it| {
-        it.level = MetadataVersion::Elastic.level() - 1
-    });
-
-    let (completed, started) = (world.complete(), world.reassign(Some(&[1])));
-    assert!(matches!(completed, Err(Refusal::NotPossible { .. })));
-    assert!(matches!(started, Err(Refusal::InvalidReplicas { .. })));
-}
-
 /// `Metadata::decide` asserts the invariants of each set.
 #[test]
 fn no_sequence_of_reassignments_removes_a_complete_replica_before_a_completion() {

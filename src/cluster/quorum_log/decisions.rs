@@ -1,9 +1,20 @@
 //! The controller's decisions: it validates each command, and proposes the change to Raft.
 
-use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, QuorumLog, Verdict};
+use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, PROPOSE, QuorumLog, Verdict};
 use crate::balance::BalanceCommand;
-use crate::encode::encode_change_after;
+use crate::encode::encode_change;
 use crate::metadata::Metadata;
+
+/// Returns the level with which the sender of a quorum message asks to be registered, or `None` for
+/// any other message.
+pub fn enrolled_level(message: &[u8]) -> Option<u16> {
+    let mut bytes = In(message.strip_prefix(&[PROPOSE])?);
+    let _id = bytes.u64()?;
+    match serde_json::from_slice(bytes.0).ok()? {
+        Command::EnrollNode { facts, .. } => Some(facts.level),
+        _ => None,
+    }
+}
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
@@ -72,7 +83,7 @@ impl QuorumLog {
         let mut data = Out::default();
         data.u16(origin.node.0);
         data.u64(of_client.map_or(origin.id, |it| it.first_id | OF_CLIENT));
-        data.0.extend(encode_change_after(&change, speculative));
+        data.0.extend(encode_change(&change));
         if !self.quorum.propose(data.0) {
             // Leadership is being transferred. If that fails, this node continues in the same term.
             return self.deferred.push((origin, command.clone()));

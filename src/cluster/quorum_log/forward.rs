@@ -7,7 +7,6 @@ use super::{ClientOrigin, Command, NodeId, Origin, Out, ProposalToken, QuorumLog
 use super::{PROBE_RESPONSE, PROPOSE, PROPOSE_FOR_CLIENT};
 use crate::deadline::Deadline;
 use crate::decide::Refusal;
-use crate::metadata_version::MetadataVersion;
 use thalweg_base::{Span, Ticks};
 
 /// A local command that has no result yet.
@@ -19,8 +18,6 @@ pub(super) struct PendingCommand {
     /// The request ids under which the command was sent, newest last. A success under any id
     /// completes it, but a rejection only under the newest, because a retry may be accepted.
     sent_as: Vec<u64>,
-    /// What replaces the command if it cannot be sent at once, or is sent again.
-    if_delayed: Option<Command>,
     /// The deadline of a client's command. The node's own commands wait without a limit.
     deadline: Option<Deadline>,
     /// The last term whose controller was allowed to decide the client's command.
@@ -28,12 +25,6 @@ pub(super) struct PendingCommand {
 }
 
 impl PendingCommand {
-    fn mark_delayed(&mut self) {
-        if let Some(command) = self.if_delayed.take() {
-            self.command = command;
-        }
-    }
-
     /// Returns the timing of a client's command, unless it is too late for a decision.
     fn timing(&self, now: Ticks) -> Option<Timing> {
         let deadline = self.deadline?;
@@ -71,18 +62,14 @@ impl QuorumLog {
         deadline: Option<Deadline>,
     ) {
         self.next_id += 1;
-        let mut pending = PendingCommand {
+        let pending = PendingCommand {
             token,
             command: command.clone(),
             sent_in_term: None,
             sent_as: Vec::new(),
-            if_delayed: self.metadata().delayed(command),
             deadline,
             confirmed_in_term: None,
         };
-        if self.active_controller().is_none() {
-            pending.mark_delayed();
-        }
         self.pending.insert(self.next_id, pending);
     }
 
@@ -109,17 +96,15 @@ impl QuorumLog {
         let (term, now) = (self.quorum.term(), self.now);
         let is_due = |it: &PendingCommand| it.sent_in_term != Some(term) && !it.is_expired(now);
         let unsent: Vec<_> = self.pending.extract_if(.., |_, it| is_due(it)).collect();
-        let has_probes = !unsent.is_empty() && self.metadata().supports(MetadataVersion::LastCopy);
         for (mut id, mut pending) in unsent {
             if !pending.sent_as.is_empty() {
                 self.next_id += 1;
                 id = self.next_id;
-                pending.mark_delayed();
             }
             pending.sent_in_term = Some(term);
             pending.sent_as.push(id);
             let node = self.local_node;
-            let client = pending.deadline.filter(|_| has_probes).map(|deadline| {
+            let client = pending.deadline.map(|deadline| {
                 let first_id = pending.sent_as[0];
                 ClientOrigin {
                     command: CommandId { node, first_id },

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::recent::CommandId;
 use super::{ClientOrigin, Command, In, NodeId, Origin, Out, PROBE, QuorumLog, Refused, Verdict};
 use crate::deadline::DECISION_WAIT_MAX;
-use crate::metadata_version::MetadataVersion;
 use thalweg_base::{Span, Ticks};
 
 /// A command that is decided this soon after its request was concurrent with all that overtook it.
@@ -167,10 +166,6 @@ impl QuorumLog {
     fn send_probe(&mut self) {
         self.held.probes += 1;
         self.held.answered.insert(self.local_node, self.held.probes);
-        // A node was downgraded since the commands were sent. They expire.
-        if !self.metadata().supports(MetadataVersion::LastCopy) {
-            return;
-        }
         let probe = Probe {
             term: self.quorum.term(),
             number: self.held.probes,

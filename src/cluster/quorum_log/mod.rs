@@ -23,6 +23,7 @@ mod storage;
 
 use std::collections::{BTreeMap, VecDeque};
 
+pub use self::decisions::enrolled_level;
 pub use self::recover::BootJournal;
 
 use self::forward::PendingCommand;
@@ -47,7 +48,6 @@ use thalweg_runtime::Directory;
 const RAFT: u8 = 0;
 const PROPOSE: u8 = 1;
 const REFUSED: u8 = 2;
-// The kinds of messages since `MetadataVersion::LastCopy`.
 const PROPOSE_FOR_CLIENT: u8 = 3;
 const PROBE: u8 = 4;
 const PROBE_RESPONSE: u8 = 5;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::encode::{Logged, change_of, decode, encode_change};
-use crate::{Findings, Placement, Registration, Replicas, Uuid, snapshot};
+use crate::{Findings, MetadataVersion, Placement, Registration, Replicas, Uuid, snapshot};
 use thalweg_base::{ShardId, WallMs};
 use thalweg_log::Overrides;
 
@@ -213,16 +213,13 @@ fn the_founder_is_removed_only_without_unreplicated_partitions_and_the_last_node
 }
 
 #[test]
-fn an_outdated_node_blocks_every_change_but_its_own_removal_while_it_is_down() {
+fn a_node_that_never_returns_from_an_older_release_blocks_no_change_and_can_be_removed() {
     let mut known = cluster(3);
     register(&mut known, 4, MetadataVersion::Elastic.level() - 1).expect("it is new");
-    assert!(remove(&mut known, 4).is_err());
     fence(&mut known, 4);
-    assert!(remove(&mut known, 3).is_err());
-    assert!(reserve(&mut known, 5, "a:1").is_err());
-    assert!(apply(&mut known, 3, RosterCommand::RemoveVoter).is_err());
-    assert!(apply(&mut known, 3, RosterCommand::AddVoter).is_err());
 
+    assert_eq!(reserve(&mut known, 5, "a:1"), Ok(()));
+    assert_eq!(apply(&mut known, 3, RosterCommand::RemoveVoter), Ok(()));
     assert_eq!(remove(&mut known, 4), Ok(()));
 
     assert_eq!(known.metadata_version(), MetadataVersion::Elastic.level());
@@ -250,11 +247,11 @@ fn a_join_widens_the_internal_topics_once() {
 fn a_removed_id_is_taken_again_only_by_a_join_that_names_it() {
     let mut known = Metadata::default();
     for node in 1..=3 {
-        register(&mut known, node, MetadataVersion::LastCopy.level()).expect("it is new");
+        register(&mut known, node, MetadataVersion::LATEST.level()).expect("it is new");
     }
     for generation in 1..=2 {
         assert_eq!(remove(&mut known, 3), Ok(()));
-        assert!(register(&mut known, 3, MetadataVersion::LastCopy.level()).is_err());
+        assert!(register(&mut known, 3, MetadataVersion::LATEST.level()).is_err());
         let offered = admission(&known, "a:1", None, false);
         assert_eq!(offered, Admission::Offered(NodeId(4)));
         let chosen = |known: &Metadata| admission(known, "a:1", Some(3), true);
@@ -264,12 +261,11 @@ fn a_removed_id_is_taken_again_only_by_a_join_that_names_it() {
 
         assert_eq!(chosen(&known), Admission::Admitted);
         assert_eq!(
-            register(&mut known, 3, MetadataVersion::LastCopy.level()),
+            register(&mut known, 3, MetadataVersion::LATEST.level()),
             Ok(())
         );
         assert_eq!(known.roster().generations[&NodeId(3)], generation);
         let stored = snapshot::to_bytes(&known);
-        assert_eq!(stored[5], crate::encode::FORMAT_LAST_COPY);
         assert_eq!(snapshot::from_bytes(&stored).as_ref(), Ok(&known));
     }
 }

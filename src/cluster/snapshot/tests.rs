@@ -1,6 +1,5 @@
 use super::super::encode::tests::{replicated_world, world};
 use super::*;
-use crate::encode::FORMAT;
 use thalweg_base::random::Random;
 
 /// Returns all parts of a snapshot, without their kind and format bytes.

@@ -140,19 +140,6 @@ fn a_tail_from_before_an_unclean_election_is_set_aside_and_a_later_one_is_not() 
 }
 
 #[test]
-fn a_compacted_log_is_set_aside_under_an_older_leader_only_after_an_unclean_election() {
-    for (unclean_epoch, copies) in [(None, 0), (Some(LeaderEpoch(2)), 1)] {
-        let mut world = follower(&[("cleanup.policy", "compact")], 5, 5);
-        world.partitions.has_older_nodes = true;
-        world.partitions.note_unclean_epoch(SET, unclean_epoch);
-
-        world.truncate_when_proven(0, 0);
-
-        assert_eq!((world.end(P), world.copies().len()), (0, copies));
-    }
-}
-
-#[test]
 fn records_that_the_leader_may_have_lost_are_set_aside_whatever_the_cleanup_policy() {
     for policy in ["delete", "compact"] {
         let mut world = follower(&[("cleanup.policy", policy)], 5, 0);

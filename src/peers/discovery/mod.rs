@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::config::{Peer, PeerUpdate};
 use crate::connection::{PeerConnection, Stage};
 use crate::failure_detector::Contact;
-use crate::hello::{HandshakeError, Hello, Proof, Purpose};
+use crate::hello::{HandshakeError, Hello, Proof};
 use crate::{Context, LinkEvent, Peers};
 use thalweg_base::liveness::QUERY_INTERVAL;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
@@ -40,8 +40,6 @@ pub(crate) struct Discovery {
     addresses: PeerAddresses,
     /// The version of the metadata that `addresses` has followed.
     version: u64,
-    /// `Metadata::may_reuse_ids` at that version.
-    may_reuse_ids: bool,
     /// When this node, as the controller, has last proposed to complete each removal.
     removed_at: BTreeMap<NodeId, Ticks>,
     /// The time of the first tick.
@@ -109,7 +107,7 @@ impl Peers {
     fn may_take_id(&self, it: &Announcement, now: Ticks) -> bool {
         let removed_at = self.discovery.removed_at.get(&it.from);
         let ran_before = removed_at.is_some_and(|at| it.uptime > Some(now.since(*at).0));
-        it.cluster.is_empty() && self.discovery.may_reuse_ids && !ran_before
+        it.cluster.is_empty() && self.discovery.version > 0 && !ran_before
     }
 
     pub(crate) fn local_generation(&self) -> u32 {
@@ -154,7 +152,6 @@ impl Peers {
         let (state, contacts) = (&mut self.discovery, &self.contacts);
         if let Some(metadata) = metadata.filter(|metadata| metadata.version() != state.version) {
             state.version = metadata.version();
-            state.may_reuse_ids = metadata.may_reuse_ids();
             state.addresses.follow(metadata);
         }
         state.started_at.get_or_insert(now);
@@ -203,7 +200,7 @@ impl Peers {
         let stage = Stage::Querying(Box::new(SentQuery { to, proof }));
         let mut connection = PeerConnection::new(stage, None, context.now);
         // The list of members may be longer than a greeting.
-        connection.authenticate(Purpose::Link);
+        connection.authenticate();
         self.add_connection(id, connection);
         self.send(id, vec![frame.into()], context.now);
     }

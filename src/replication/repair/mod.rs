@@ -31,7 +31,7 @@ mod tail;
 pub use repairer::{Context, Repairer};
 pub use report::RepairEvent;
 
-use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
+use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_log::LeaderEpoch;
 
@@ -58,21 +58,5 @@ impl Replicator {
                 epoch, is_aligned, ..
             } => is_aligned.then_some(*epoch),
         }
-    }
-
-    /// Proposes that the controller elect another replica of a set that this shard leads. Returns
-    /// false if no ISR or ELR member is reachable.
-    fn resign(&mut self, set: SetId) -> bool {
-        let Some(Role::Leads(state)) = self.roles.get(&set) else {
-            return false;
-        };
-        let linked = state.set.replicas().filter(|it| self.is_linked(*it));
-        let next = linked
-            .map(|it| it.node)
-            .find(|node| state.set.may_lead(*node));
-        let epoch = state.set.epoch;
-        self.proposals
-            .extend(next.map(|to| IsrChange::Resign { set, epoch, to }));
-        next.is_some()
     }
 }

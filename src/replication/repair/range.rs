@@ -68,7 +68,7 @@ impl Repairer {
         following: &[Slice],
         context: &mut Context<'_>,
     ) -> Option<Step> {
-        let range = context.partitions.damaged_at(stream, offsets.start)?;
+        context.partitions.damaged_at(stream, offsets.start)?;
         // Compaction may have merged the batches meanwhile.
         let is_adjacent = |next: &Slice| Offset::from(next.head.first) == offsets.end;
         let following = if following.first().is_some_and(is_adjacent) {
@@ -77,10 +77,7 @@ impl Repairer {
             Vec::new()
         };
         let until = following.last().map_or(offsets.end, |it| it.end().into());
-        let Some(round) = self.request_from_peers(stream, offsets.start..until, context) else {
-            postpone(stream, &range, context);
-            return None;
-        };
+        let round = self.request_from_peers(stream, offsets.start..until, context);
         Some(Step::FetchRange(Round { following, ..round }))
     }
 

@@ -10,7 +10,7 @@ use super::report::Report;
 use super::source::Source;
 use crate::Replicator;
 use thalweg_base::{NodeId, Now, Span, Ticks};
-use thalweg_cluster::{Metadata, MetadataVersion, NodeShard, ReplicaSet, SetId};
+use thalweg_cluster::{Metadata, NodeShard, ReplicaSet, SetId};
 use thalweg_journal::{DAMAGED_ROWS, EntryHead, Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
 use thalweg_log::{LeaderEpoch, Offset, Partitions};
 
@@ -20,8 +20,6 @@ const SCAN_INTERVAL: Span = Span::millis(100);
 const RESPONSE_TIMEOUT: Span = Span::seconds(10);
 /// The delay before the next attempt, if a replica was unreachable or the journal was busy.
 pub(super) const RETRY_DELAY: Span = Span::millis(500);
-/// While repair is not available, a leader resigns at most this often for one replica set.
-const RESIGN_INTERVAL: Span = Span::seconds(10);
 /// Maximum repair steps per turn.
 const STEPS_PER_TURN: usize = 64;
 /// Maximum messages queued for the next turn. A peer has one request in flight at a time.
@@ -90,7 +88,6 @@ pub struct Repairer {
     out: Vec<(NodeShard, Message)>,
     /// The next retry time of each partition whose tail repair had to wait.
     pub(super) tail_retries: BTreeMap<StreamId, Ticks>,
-    resigned_at: BTreeMap<SetId, Ticks>,
     pub(super) report: Report,
 }
 
@@ -196,8 +193,7 @@ impl Repairer {
         if self.queue.is_empty() && now >= self.next_scan {
             self.next_scan = now + SCAN_INTERVAL;
             self.queue = context.partitions.damaged_streams().into();
-            let partitions = &mut *context.partitions;
-            partitions.allow_gap_markers(context.metadata.supports(MetadataVersion::Repair));
+            let partitions = &*context.partitions;
             self.tail_retries
                 .retain(|stream, _| partitions.lost_tail(*stream).is_some());
         }
@@ -276,9 +272,9 @@ impl Repairer {
                 let retry_at = self.tail_retries.get(&stream);
                 let is_due = retry_at.is_none_or(|at| *at <= context.now.ticks);
                 let wanted = is_due.then_some(from..Offset(i64::MAX))?;
-                return self
-                    .request_from_peers(stream, wanted, context)
-                    .map(Step::FetchTail);
+                return Some(Step::FetchTail(
+                    self.request_from_peers(stream, wanted, context),
+                ));
             }
         }
         if let Some(from) = context.partitions.damage_due(stream, context.now.ticks) {
@@ -296,24 +292,14 @@ impl Repairer {
         Some(Step::Replay)
     }
 
-    /// Sends a request to every other replica. Returns None while the cluster has nodes that do not
-    /// know the request: a leader then resigns, so that clients read another copy.
+    /// Sends a request to every other replica.
     pub(super) fn request_from_peers(
         &mut self,
         stream: StreamId,
         offsets: Range<Offset>,
         context: &mut Context<'_>,
-    ) -> Option<Round> {
+    ) -> Round {
         let (peers, now) = (context.peers_of(stream), context.now.ticks);
-        if !peers.is_empty() && !context.metadata.supports(MetadataVersion::Repair) {
-            let (set, _) = context.role_in(stream)?;
-            let last = self.resigned_at.get(&set);
-            let is_due = last.is_none_or(|at| now.since(*at) >= RESIGN_INTERVAL);
-            if is_due && context.replicator.resign(set) {
-                self.resigned_at.insert(set, now);
-            }
-            return None;
-        }
         self.requests_sent += 1;
         let request = Request {
             id: self.requests_sent,
@@ -324,14 +310,14 @@ impl Repairer {
         let linked = peers.iter().filter(|it| context.replicator.is_linked(**it));
         self.out
             .extend(linked.map(|peer| (*peer, Message::Request(request))));
-        Some(Round {
+        Round {
             request,
             deadline: now + RESPONSE_TIMEOUT,
             pending: peers,
             unavailable: Vec::new(),
             offers: Vec::new(),
             following: Vec::new(),
-        })
+        }
     }
 
     /// Continues a repair job with its next step, if it has one.

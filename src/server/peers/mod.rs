@@ -370,6 +370,7 @@ impl Peers {
             role: self.list.role,
             port: self.list.listener.port,
             process: Uuid::new_v4().as_u128() as u64,
+            level: thalweg_cluster::MetadataVersion::LATEST.level(),
             listeners: listeners.collect(),
             journals: journals.collect(),
             secret: self.list.secrets.own.clone(),

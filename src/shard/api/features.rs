@@ -6,7 +6,7 @@
 
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
-use thalweg_cluster::{BrokerScope, Metadata, MetadataVersion};
+use thalweg_cluster::{BrokerScope, Metadata};
 use thalweg_wire::StrBytes;
 use thalweg_wire::messages::ApiVersionsResponse;
 use thalweg_wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -66,7 +66,7 @@ const METADATA: Feature = Feature {
 /// Returns every advertised feature with its finalized level.
 pub(super) fn features(view: &BrokerView<'_>) -> [(&'static Feature, i16); 5] {
     let image = view.metadata.image();
-    let transactions = image.map_or(0, |it| transaction_version(it, view.cluster.is_some()));
+    let transactions = image.map_or(0, transaction_version);
     [
         (&METADATA, METADATA.max),
         (&TRANSACTIONS, transactions),
@@ -104,58 +104,9 @@ pub(super) fn announce_features(
     response.finalized_features_epoch = metadata.map_or(-1, |metadata| metadata.version() as i64);
 }
 
-/// Returns the effective `transaction.version`. It stays below the highest level while the cluster
-/// has an older node, which would reject the requests of that level.
-fn transaction_version(metadata: &Metadata, is_multi_node: bool) -> i16 {
+/// Returns the effective `transaction.version`.
+fn transaction_version(metadata: &Metadata) -> i16 {
     let set = metadata.broker_overrides(FEATURES).get(TRANSACTIONS.name);
     let level = set.and_then(|level| level.parse().ok());
-    let level = level.unwrap_or(TRANSACTIONS.max);
-    if is_multi_node && !metadata.supports(MetadataVersion::EpochBump) {
-        level.min(TRANSACTIONS.max - 1)
-    } else {
-        level
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use thalweg_base::ShardId;
-    use thalweg_cluster::{Command, Findings, NodeState, Registration};
-
-    #[test]
-    fn transaction_version_2_is_advertised_once_all_nodes_support_it() {
-        let mut metadata = Metadata::default();
-        let mut enroll = |node, level| {
-            let node = NodeId(node);
-            let shards = vec![ShardId(0)];
-            let _ = metadata.apply(&Command::RegisterNode { node, shards });
-            let facts = Arc::new(Registration {
-                process: u64::from(node.0),
-                state: NodeState::Live,
-                listeners: Vec::new(),
-                peer: String::new(),
-                journals: vec![1],
-                troubled: Vec::new(),
-                room: None,
-                level,
-                rack: None,
-                relaxes_by_default: false,
-                cleanup_defaults: None,
-                remembered_defaults: None,
-                cleanup_resumes_at: None,
-            });
-            let found = Findings::default();
-            let enrolled = metadata.apply(&Command::EnrollNode { node, facts, found });
-            enrolled.expect("the registration changes the metadata");
-            transaction_version(&metadata, true)
-        };
-
-        assert_eq!(enroll(1, MetadataVersion::LATEST.level()), 2);
-        assert_eq!(enroll(2, MetadataVersion::EpochBump.level() - 1), 1);
-        assert_eq!(enroll(3, MetadataVersion::LATEST.level()), 1);
-        assert_eq!(enroll(2, MetadataVersion::LATEST.level()), 2);
-    }
+    level.unwrap_or(TRANSACTIONS.max)
 }

@@ -10,8 +10,7 @@ use crate::config::ShardConfig;
 use crate::turn::Turn;
 use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::{
-    Command, FlushMark, LogDetail, LogEnd, LogPositions, LogReport, Metadata, MetadataVersion,
-    ReplicaSet, SetId,
+    Command, FlushMark, LogDetail, LogEnd, LogPositions, LogReport, Metadata, ReplicaSet, SetId,
 };
 use thalweg_journal::{Journal, Sequence};
 use thalweg_log::Partitions;
@@ -52,7 +51,7 @@ impl MetadataCopy {
         let (state, image) = (&mut self.log_reports, self.image.as_ref()?);
         let mark = state.flush_mark(config, turn.shard_id, journal)?;
         let is_settled = self.is_current && self.changes.resume_at.is_none();
-        if !is_settled || !image.supports(MetadataVersion::Repair) {
+        if !is_settled {
             return None;
         }
         if image.has_report_of(&mark) {
@@ -61,8 +60,7 @@ impl MetadataCopy {
         let (flushed, now) = (journal.flushed(), turn.now.ticks);
         let reports = state.due(mark.node, mark.shard, image, partitions, flushed, now)?;
         let ((reports, details), started) = (reports.into_iter().unzip(), state.started.group.0);
-        let has_details =
-            image.supports(MetadataVersion::LastCopy) && !is_planted("elections compare only sums");
+        let has_details = !is_planted("elections compare only sums");
         Some(match has_details {
             true => Command::ReportLogDetails {
                 mark,

@@ -25,8 +25,7 @@ pub struct TopicConfigs {
     pub has_disagreement: bool,
     /// The broker keys whose remembered defaults are in force on this node.
     pub remembered_keys: Vec<&'static str>,
-    /// The static defaults for cleanup that each broker has last registered. The metadata loses
-    /// them as soon as one node runs an earlier release.
+    /// The static defaults for cleanup that each broker has last registered.
     registered: BTreeMap<NodeId, StaticDefaults>,
 }
 
@@ -72,13 +71,11 @@ impl TopicConfigs {
 
     /// Computes the defaults of the node `local` again, from its config and the registrations.
     pub(crate) fn updated(&self, broker: InForce<'_>, local: NodeId, image: &Metadata) -> Self {
-        let mut registered = BTreeMap::from_iter(image.brokers().filter_map(|node| {
-            let current = StaticDefaults::of(image.member(node)?);
-            Some((
-                node,
-                current.or_else(|| self.registered.get(&node).cloned())?,
-            ))
-        }));
+        let mut registered = BTreeMap::from_iter(
+            image
+                .brokers()
+                .filter_map(|node| Some((node, StaticDefaults::of(image.member(node)?)?))),
+        );
         // The node's own registration may have defaults that were lost with its disk. A standalone
         // node never renews it, so its present config takes precedence.
         let defaults = static_cleanup(broker, registered.get(&local));
@@ -291,8 +288,8 @@ mod tests {
         );
     }
 
-    /// Returns metadata in which node 1 has registered this retention, or no defaults at all.
-    fn registered(retention: Option<&str>) -> Metadata {
+    /// Returns metadata in which node 1 has registered this retention.
+    fn registered(retention: &str) -> Metadata {
         let (mut metadata, node, shards) = (Metadata::default(), NodeId(1), vec![ShardId::ZERO]);
         let facts = Arc::new(Registration {
             process: 1,
@@ -305,7 +302,7 @@ mod tests {
             level: MetadataVersion::LATEST.level(),
             rack: None,
             relaxes_by_default: false,
-            cleanup_defaults: retention.map(|it| topic(&[("retention.ms", it)]).overrides),
+            cleanup_defaults: Some(topic(&[("retention.ms", retention)]).overrides),
             remembered_defaults: None,
             cleanup_resumes_at: None,
         });
@@ -322,7 +319,7 @@ mod tests {
     #[test]
     fn a_nodes_registered_retention_applies_unless_its_config_sets_one() {
         let retention = |config: &BrokerConfig| {
-            let (broker, image) = (InForce::fixed(config), registered(Some("-1")));
+            let (broker, image) = (InForce::fixed(config), registered("-1"));
             TopicConfigs::new(broker)
                 .updated(broker, NodeId(1), &image)
                 .plain
@@ -334,19 +331,5 @@ mod tests {
 
         assert_eq!(retention(&BrokerConfig::default()), None);
         assert_eq!(retention(&shorter), Some(5));
-    }
-
-    #[test]
-    fn defaults_that_the_metadata_loses_stay_in_force_and_are_registered_again() {
-        let config = BrokerConfig::default();
-        let broker = InForce::fixed(&config);
-        for (local, count) in [(NodeId(1), 1), (NodeId(2), 0)] {
-            let before = TopicConfigs::new(broker).updated(broker, local, &registered(Some("-1")));
-
-            let after = before.updated(broker, local, &registered(None));
-
-            assert_eq!(after.plain.retention_ms, None);
-            assert_eq!(after.to_register(broker, local).values.len(), count);
-        }
     }
 }

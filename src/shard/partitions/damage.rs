@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::{Command, Metadata, MetadataVersion};
+use thalweg_cluster::{Command, Metadata};
 use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
 use thalweg_log::LogError;
 use thalweg_replication::RepairEvent;
@@ -61,15 +61,14 @@ impl ReplicaManager {
     }
 
     /// Returns a report for each replica set with records that could not be repaired.
-    pub fn lost_record_reports(&self, events: &[RepairEvent], metadata: &Metadata) -> Vec<Command> {
-        let is_reported = metadata.supports(MetadataVersion::LastCopy);
+    pub fn lost_record_reports(&self, events: &[RepairEvent]) -> Vec<Command> {
         let sets = events.iter().filter_map(|event| match event {
             RepairEvent::Waiting { stream, .. }
             | RepairEvent::Gap { stream, .. }
             | RepairEvent::EndUnconfirmed { stream, .. } => self.partitions.set_of(*stream),
             RepairEvent::Repaired { .. } => None,
         });
-        let sets = BTreeSet::from_iter(sets.filter(|_| is_reported));
+        let sets = BTreeSet::from_iter(sets);
         Vec::from_iter(
             sets.into_iter()
                 .map(|set| Command::ReportLostRecords { set }),

@@ -43,12 +43,6 @@ pub enum PeerMessage {
     Summary(Bytes),
     Request(RequestId, PeerRequest),
     Response(RequestId, PeerResponse),
-    /// A client's batch, which nodes of metadata versions 4 to 7 forward to a partition's new
-    /// leader. This version forwards nothing, and does not decode the records.
-    ForwardedBatch(RequestId),
-    /// The response to `ForwardedBatch`. The old node turns it into NOT_LEADER_OR_FOLLOWER, and its
-    /// client sends the batch to the leader itself.
-    BatchRejected(RequestId),
 }
 
 /// A frame that no correct node sends. Its link is closed.
@@ -85,8 +79,6 @@ impl PeerMessage {
             Self::Summary(summary) => vec![Bytes::from_static(&[SUMMARY]), summary],
             Self::Request(id, request) => vec![encode_request(id, &request).into()],
             Self::Response(id, response) => vec![encode_response(id, &response).into()],
-            Self::ForwardedBatch(id) => vec![header(FORWARDED_BATCH, id).into()],
-            Self::BatchRejected(id) => vec![header(FORWARDED_BATCH_RESPONSE, id).into()],
         }
     }
 
@@ -106,8 +98,6 @@ impl PeerMessage {
             JOINED => Self::Joined,
             SUMMARY if body.len() > SUMMARY_BYTES_MAX.as_usize() => return Err(MalformedFrame),
             SUMMARY => Self::Summary(frame.slice(1..)),
-            FORWARDED_BATCH => Self::ForwardedBatch(take_id(kind, body)?),
-            FORWARDED_BATCH_RESPONSE => Self::BatchRejected(take_id(kind, body)?),
             BALANCE_RESPONSE | MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE
             | CHANGES_RESPONSE => {
                 Self::Response(take_id(kind, body)?, decode_response(kind, body)?)

@@ -23,7 +23,7 @@ pub enum PeerRequest {
         marker: Marker,
     },
     /// To a transaction coordinator: a `TxnRequest::Verify` or `TxnRequest::Add` (KIP-890).
-    /// `newest` is the most recently created of its partitions, from `MetadataVersion::Repair` on.
+    /// `newest` is the most recently created of its partitions. Release 0.5.0 may omit it.
     Verify {
         request: TxnRequest,
         newest: Option<StreamId>,

@@ -204,17 +204,6 @@ fn other_frames_keep_their_kinds() {
 }
 
 #[test]
-fn a_forwarded_batch_is_answered_with_its_request_id_and_no_offsets() {
-    let frame = [&[112], TOKEN, THREE, b"topic id, partition and records"].concat();
-    let batch = PeerMessage::ForwardedBatch(SHARE_ID);
-    let rejected = PeerMessage::BatchRejected(SHARE_ID);
-
-    assert_eq!(PeerMessage::decode(&frame.into()), Ok(batch.clone()));
-    check(batch, &[&[112], TOKEN, THREE], 13);
-    check(rejected, &[&[113], TOKEN, THREE], 13);
-}
-
-#[test]
 fn a_lost_link_fails_its_requests_once_and_keeps_the_way_back_to_a_relayed_shard() {
     let (node, refusal) = (NodeId(2), || PeerResponse::Verified(1));
     let shard = Requester::Relayed(ShardId(1), Token(9));

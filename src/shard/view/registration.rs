@@ -26,10 +26,10 @@ impl BrokerView<'_> {
             journals: config.journals.clone(),
             troubled: offline_shards,
             room: free_space,
-            level: config.metadata_version(),
+            level: config.level,
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
-            cleanup_defaults: self.registers_cleanup_defaults().then_some(defaults.values),
+            cleanup_defaults: Some(defaults.values),
             remembered_defaults: defaults.remembered,
             cleanup_resumes_at: self.metadata.history.cleanup_resumes_at,
         });
@@ -41,7 +41,7 @@ impl BrokerView<'_> {
     }
 
     /// Returns whether this incarnation is live, and the metadata lacks its current offline shards,
-    /// free space, listeners or supported metadata version.
+    /// free space, listeners or defaults.
     pub fn is_registration_outdated(&self) -> bool {
         let image = self.metadata.image();
         let member = image.and_then(|it| it.member(self.config.node));
@@ -49,29 +49,17 @@ impl BrokerView<'_> {
             return false;
         };
         let (offline_shards, free_space) = cluster.storage.report();
+        // Registrations that were stored below this version do not list remembered defaults.
         let lists_remembered = image.is_some_and(|it| {
             it.supports(MetadataVersion::FaultModel) && !it.has_older_disagreement(self.config.node)
         });
-        // A controller running an older release does not record the metadata version.
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
-            && member.level == cluster.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(cluster.peers.config())
-            && member.cleanup_defaults.is_some() == self.registers_cleanup_defaults()
             && member.remembered_defaults.is_some() == lists_remembered
             && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.
         !is_current && cluster.local_state(image) == Some(NodeState::Live)
-    }
-
-    /// Returns false while a node is known to run an earlier release. It would drop the defaults
-    /// from its copy of the metadata, and not get them again after its upgrade.
-    fn registers_cleanup_defaults(&self) -> bool {
-        let image = self.metadata.image();
-        image.is_none_or(|it| {
-            it.registrations()
-                .all(|it| it.supports(MetadataVersion::LastCopy))
-        })
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

@@ -266,11 +266,8 @@ fn nothing_moves_while_the_cluster_is_unhealthy_or_an_operator_moves_replicas() 
         it.world.start_with(NodeId(node), |it| it.level = level);
     };
     type Fault<'a> = &'a dyn Fn(&mut Controller);
-    let faults: [(Hold, Fault<'_>); 4] = [
+    let faults: [(Hold, Fault<'_>); 3] = [
         (Hold::Missing(NodeId(4)), &|it| it.world.fence(&[NodeId(4)])),
-        (Hold::OlderVersion, &|it| {
-            restart(it, 4, crate::MetadataVersion::Elastic.level() - 1)
-        }),
         (Hold::UnderReplicated, &|it| {
             restart(it, 2, crate::MetadataVersion::LATEST.level())
         }),
@@ -424,7 +421,7 @@ fn an_unknown_node_and_the_last_one_cannot_be_cordoned() {
 fn an_upgraded_cluster_stores_nothing_new_until_an_operator_agrees() {
     let mut it = Controller::uneven();
     for level in [
-        MetadataVersion::AccessAndMetrics.level(),
+        MetadataVersion::Elastic.level() - 1,
         crate::MetadataVersion::LATEST.level(),
     ] {
         it.world.fence(&[NodeId(4)]);

@@ -80,20 +80,17 @@ fn the_new_replicas_stay_in_the_rack_of_the_dead_node() {
 #[test]
 fn nothing_moves_while_a_condition_fails_and_the_status_names_it() {
     type Change<'a> = &'a dyn Fn(&mut Controller);
-    let restart = |it: &mut Controller, version: MetadataVersion| {
+    let restart = |it: &mut Controller, level: u16| {
         it.world.fence(&[NodeId(5)]);
-        (it.world).start_with(NodeId(5), |it| it.level = version.level());
+        (it.world).start_with(NodeId(5), |it| it.level = level);
     };
-    let cases: [(&str, Change<'_>); 5] = [
+    let cases: [(&str, Change<'_>); 4] = [
         ("another node is down", &|it| it.world.fence(&[NodeId(5)])),
         ("disk space", &|it| it.free_bytes = Some(100 * MIB)),
         ("balance --on", &|it| it.settings.is_enabled = Some(false)),
-        ("upgrade of all", &|it| {
-            restart(it, MetadataVersion::FaultModel)
-        }),
         ("rule out a downgrade", &|it| {
-            restart(it, MetadataVersion::AccessAndMetrics);
-            restart(it, MetadataVersion::LATEST);
+            restart(it, MetadataVersion::Elastic.level() - 1);
+            restart(it, MetadataVersion::LATEST.level());
         }),
     ];
     for (reason, change) in cases {

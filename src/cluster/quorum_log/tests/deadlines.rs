@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::deadline::{Deadline, RESPONSE_WAIT_MAX};
 use crate::test_world::World as MetadataWorld;
-use crate::{BrokerScope, Findings, MetadataVersion, Refusal, Registration};
+use crate::{BrokerScope, Findings, Refusal, Registration};
 use thalweg_access::AccessCommand;
 use thalweg_access::acl::*;
 
@@ -13,26 +13,18 @@ use thalweg_access::acl::*;
 type Messages = Vec<(NodeId, NodeId, Vec<u8>)>;
 
 /// Creates a cluster whose nodes have registered this metadata version. Node 0 is the controller.
-fn cluster_at(level: u16) -> Cluster {
+fn cluster() -> Cluster {
     let mut cluster = Cluster::new(7);
     let world = MetadataWorld::new(3, 1);
     for (node, shards) in world.metadata.nodes() {
         let facts = Registration::clone(world.metadata.member(node).expect("it has started"));
-        let (facts, found) = (
-            Arc::new(Registration { level, ..facts }),
-            Findings::default(),
-        );
+        let (facts, found) = (Arc::new(facts), Findings::default());
         let shards = shards.to_vec();
         cluster.propose(0, &Command::RegisterNode { node, shards });
         cluster.propose(0, &Command::EnrollNode { node, facts, found });
     }
     assert_eq!(cluster.quiesce()[0], 0);
-    assert_eq!(cluster.log(2).metadata().metadata_version(), level);
     cluster
-}
-
-fn cluster() -> Cluster {
-    cluster_at(MetadataVersion::LastCopy.level())
 }
 
 fn set(value: &str) -> Command {
@@ -211,21 +203,6 @@ fn concurrent_changes_of_one_resource_through_all_nodes_succeed() {
     for (node, token) in tokens.into_iter().enumerate() {
         assert_eq!(cluster.result(node, token), Ok(()));
     }
-}
-
-#[test]
-fn older_nodes_get_no_new_message_and_no_command_after_its_deadline() {
-    let mut cluster = cluster_at(MetadataVersion::LastCopy.level() - 1);
-
-    let token = cluster.request(2, &set("in time"));
-    let unknown = cluster.run_holding(Span::seconds(1), |_, _, kind| kind > REFUSED);
-    assert_eq!((cluster.result(2, token), unknown), (Ok(()), Vec::new()));
-    let token = cluster.request(2, &set("late"));
-    cluster.run_without(Span::seconds(6), 2);
-    cluster.relink(2);
-
-    assert_eq!(cluster.result(2, token), Err(Refusal::TimedOut));
-    assert_eq!(cluster.value().as_deref(), Some("in time"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use thalweg_admin::alteration::{Alterable, edits, replacement};
 use thalweg_admin::loggers::{LoggerEdit, logger_edits};
 use thalweg_admin::{AdminError, ResourceKind};
 use thalweg_base::Quoted;
-use thalweg_cluster::{Command, Metadata, MetadataVersion};
+use thalweg_cluster::{Command, Metadata};
 use thalweg_wire::messages::alter_configs_response::AlterConfigsResourceResponse;
 use thalweg_wire::messages::incremental_alter_configs_response as edited;
 use thalweg_wire::messages::{
@@ -153,13 +153,11 @@ impl Shard {
 }
 
 fn alterable<'a>(shard: &'a Shard, image: &'a Metadata) -> Alterable<'a> {
-    // An earlier release would drop the end of a topic's pause from its copy of the metadata.
-    let is_upgraded = shard.cluster.is_none() || image.supports(MetadataVersion::FaultModel);
     Alterable {
         known: image,
         site: shard.config.site(),
         fixed: &shard.config.broker,
-        pause_end: shard.cleanup_pause_end().filter(|_| is_upgraded),
+        pause_end: shard.cleanup_pause_end(),
     }
 }
 

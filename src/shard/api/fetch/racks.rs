@@ -13,7 +13,7 @@ use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
-use thalweg_cluster::{MetadataVersion, PartitionLocation, SetId, Uuid};
+use thalweg_cluster::{PartitionLocation, SetId, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::{LogError, ReadPlan};
 use thalweg_runtime::ConnectionId;
@@ -199,9 +199,7 @@ impl BrokerView<'_> {
             return None;
         }
         let is_in_rack = |node: &&NodeId| {
-            let member = metadata
-                .member(**node)
-                .filter(|it| it.supports(MetadataVersion::Elastic));
+            let member = metadata.member(**node);
             member.is_some_and(|it| it.rack.as_deref() == Some(rack))
         };
         let is_available = |node: &&NodeId| {

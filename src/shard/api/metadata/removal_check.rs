@@ -10,7 +10,7 @@ use crate::machine::Shard;
 use crate::timers::TokenOwner;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
-use thalweg_cluster::{Metadata, MetadataVersion, NodeState};
+use thalweg_cluster::{Metadata, NodeState};
 use thalweg_wire::ErrorCode;
 
 /// An UnregisterBroker whose node has not yet shown all its shards to be empty.
@@ -25,14 +25,12 @@ pub struct RemovalCheck {
     has_replicas: bool,
 }
 
-/// Returns true if the node runs a release that sets records aside, and has this shard.
+/// Returns true if the node runs, and has this shard.
 fn is_checked(metadata: &Metadata, node: NodeId, shard: ShardId) -> bool {
     let member = metadata
         .member(node)
         .filter(|it| it.state != NodeState::Gone);
-    member.is_some_and(|it| {
-        it.supports(MetadataVersion::LastCopy) && usize::from(shard.0) < it.journals.len()
-    })
+    member.is_some_and(|it| usize::from(shard.0) < it.journals.len())
 }
 
 impl Shard {

@@ -12,7 +12,7 @@ use crate::message::{Message, PartIndex, RequestContext, RequestId, ShareMessage
 use crate::metadata::MetadataCopy;
 use crate::peer_protocol::request::PeerRequest;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::{MetadataVersion, Uuid};
+use thalweg_cluster::Uuid;
 use thalweg_shares::request::TopicIdPartition;
 use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse};
 use thalweg_wire::shares::{
@@ -69,15 +69,10 @@ impl Shard {
         });
         let queries: Vec<_> = queries.collect();
         let token = self.open_share_call(context, ReplyKind::Ends(response, pending), homes.len());
-        let may_query_peers =
-            (self.metadata.image()).is_some_and(|it| it.supports(MetadataVersion::EndOffsets));
         for (index, ((leader, _), partitions)) in homes.into_iter().zip(queries).enumerate() {
             let at = (token, PartIndex(index as u32));
             match leader {
-                Some(leader) if may_query_peers => {
-                    self.send_to_peer(leader, at, PeerRequest::EndOffsets(partitions))
-                }
-                Some(_) => self.on_share_response(at, ShareResponse::Ends(Vec::new())),
+                Some(leader) => self.send_to_peer(leader, at, PeerRequest::EndOffsets(partitions)),
                 None => self.query_local_end_offsets(at, &partitions),
             }
         }

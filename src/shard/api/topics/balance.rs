@@ -12,8 +12,8 @@ use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::TokenOwner;
-use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
-use thalweg_cluster::{Command, MetadataVersion, Refusal};
+use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse};
+use thalweg_cluster::{Command, Refusal};
 use thalweg_wire::ApiKey;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
@@ -39,35 +39,24 @@ impl Shard {
             BalanceRequest::Sizes { .. } | BalanceRequest::Stored(_) => false,
         });
         let refused = |why: &str| BalanceResponse::Refused(why.to_owned());
-        let report = |hold| {
-            BalanceResponse::Plan(Box::new(Report {
-                hold,
-                ..Report::default()
-            }))
-        };
-        let view = self.view();
-        let metadata = view.cluster_metadata();
-        let is_supported = metadata.map(|it| it.supports(MetadataVersion::Elastic));
-        let has_start_command = metadata.is_some_and(|it| it.supports(MetadataVersion::LastCopy));
-        let response = match (request, is_supported, self.metadata.quorum.leader) {
-            (None, ..) => refused("the request is malformed, or not allowed in this API"),
-            (Some(BalanceRequest::Plan(_)), None, _) => report(None),
-            (Some(_), None, _) => refused("the cluster has one node"),
-            (Some(BalanceRequest::Plan(_)), Some(false), _) => report(Some(Hold::OlderVersion)),
-            (Some(_), Some(false), _) => {
-                refused("some nodes run a version that does not know this")
+        let is_clustered = self.view().cluster_metadata().is_some();
+        let response = match (request, self.metadata.quorum.leader) {
+            (None, _) => refused("the request is malformed, or not allowed in this API"),
+            (Some(BalanceRequest::Plan(_)), _) if !is_clustered => {
+                BalanceResponse::Plan(Box::default())
             }
-            (Some(BalanceRequest::Cordon(node)), Some(true), _) => {
+            (Some(_), _) if !is_clustered => refused("the cluster has one node"),
+            (Some(BalanceRequest::Cordon(node)), _) => {
                 return self.propose_balance_command(context, BalanceCommand::Cordon(node));
             }
-            (Some(BalanceRequest::Uncordon(node)), Some(true), _) => {
+            (Some(BalanceRequest::Uncordon(node)), _) => {
                 return self.propose_balance_command(context, BalanceCommand::Uncordon(node));
             }
-            (Some(BalanceRequest::Start), Some(true), _) if has_start_command => {
+            (Some(BalanceRequest::Start), _) => {
                 return self.propose_balance_command(context, BalanceCommand::Start);
             }
-            (Some(_), Some(true), None) => BalanceResponse::Unavailable,
-            (Some(request), Some(true), Some(controller)) => {
+            (Some(_), None) => BalanceResponse::Unavailable,
+            (Some(request), Some(controller)) => {
                 let token = self.turn.next_token(TokenOwner::Call);
                 self.requests.calls.balance.insert(token, context);
                 return self.send_balance_request(controller, token, request);

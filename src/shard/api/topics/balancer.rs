@@ -8,7 +8,7 @@ use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::balance::{
     BalanceCommand, BalanceRequest, BalanceResponse, Balancer, Context, SizePage,
 };
-use thalweg_cluster::{Command, QuorumLog, Refusal};
+use thalweg_cluster::{Command, QuorumLog};
 
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RelayMessage, RequestId};
@@ -109,9 +109,8 @@ impl Shard {
                 copies: self.replicas.partitions.set_aside_count(),
             }),
             BalanceRequest::Plan(number) => self.with_balancer(|it, at| it.report(at, number)),
-            BalanceRequest::Start => self.with_balancer(Balancer::start),
-            BalanceRequest::Cordon(node) => self.propose_balance(BalanceCommand::Cordon(node)),
-            BalanceRequest::Uncordon(node) => self.propose_balance(BalanceCommand::Uncordon(node)),
+            // The node that gets one of these from a client proposes it.
+            BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => None,
         };
         let response = PeerResponse::Balance(response.unwrap_or(BalanceResponse::Unavailable));
         let message = Box::new(RelayMessage::Response(response));
@@ -131,22 +130,6 @@ impl Shard {
             deletable_bytes: self.deletable_bytes(),
         };
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
-    }
-
-    /// Proposes the request of a node before `MetadataVersion::LastCopy`. Later ones propose it
-    /// themselves.
-    fn propose_balance(&mut self, command: BalanceCommand) -> Option<BalanceResponse> {
-        let (quorum, command) = (
-            self.controller.as_mut()?.quorum()?,
-            Command::Balance(command),
-        );
-        if let Err(Refusal::NotPossible { why }) = quorum.proposed()?.decide(&command) {
-            return Some(BalanceResponse::Refused(why.into()));
-        }
-        if quorum.propose_as_controller(&command) {
-            log(&command);
-        }
-        Some(BalanceResponse::Accepted)
     }
 
     /// Takes the response to a client's request, to the check of a removal, or to a query of sizes.

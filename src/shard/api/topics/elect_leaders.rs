@@ -12,9 +12,7 @@ use crate::api::fields::{WithError, text};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
-use thalweg_cluster::{
-    Command, Metadata, MetadataVersion, NoCandidate, PartitionLocation, ReplicaSet, Topic, Uuid,
-};
+use thalweg_cluster::{Command, Metadata, NoCandidate, PartitionLocation, ReplicaSet, Topic, Uuid};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -83,7 +81,7 @@ impl Shard {
             context,
             kind,
             response,
-            steps: steps(&self.view(), kind, wanted),
+            steps: steps(kind, wanted),
         };
         self.continue_election(Box::new(call), &[]);
     }
@@ -214,7 +212,7 @@ impl ElectLeadersCall {
 }
 
 /// Builds the commands of the elections.
-fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
+fn steps(kind: i8, wanted: Wanted) -> Steps {
     let mut steps = Steps::default();
     if kind == PREFERRED && !wanted.is_empty() {
         let all = || wanted.values().flatten();
@@ -227,17 +225,9 @@ fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
         );
         return steps;
     }
-    // Below this version the log reports of a set are dropped when one partition leaves it.
-    let may_split = view
-        .cluster_metadata()
-        .is_some_and(|it| it.supports(MetadataVersion::LastCopy));
     for (id, mut all) in wanted {
         all.sort_by_key(|(location, _)| location.set);
-        let parts = match may_split {
-            true => split_by_groups(&all, |(location, _)| location.set),
-            false => vec![&all[..]],
-        };
-        for part in parts {
+        for part in split_by_groups(&all, |(location, _)| location.set) {
             let groups = part.chunk_by(|one, next| one.0.set == next.0.set).count();
             let (partitions, results) = part.iter().map(|(it, at)| (it.partition, *at)).unzip();
             steps.push(Command::ElectUnclean { id, partitions }, groups, results);
@@ -267,9 +257,6 @@ fn check_unclean(metadata: &Metadata, location: PartitionLocation) -> Result<(),
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
         }
         Err(NoCandidate::AllOffline) => "no replica of the partition is running",
-        _ if !metadata.supports(MetadataVersion::Repair) => {
-            "some nodes run a version without unclean elections"
-        }
         Err(NoCandidate::ReportMissing) => "the replicas are reconciling their logs: try again",
         Ok(_) => return Ok(()),
     };

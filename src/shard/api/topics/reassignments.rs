@@ -12,11 +12,10 @@ use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_admin::replicas::PlacementContext;
-use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{
-    Command, Metadata, MetadataVersion, PartitionLocation, Placement, ReassignedPartitions,
-    Refusal, ReplicaSet, Replicas, Topic,
+    Command, Metadata, PartitionLocation, Placement, ReassignedPartitions, Refusal, ReplicaSet,
+    Replicas, Topic,
 };
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::BALANCE;
@@ -47,8 +46,6 @@ pub struct ReassignCall {
 struct Target {
     /// The new replicas, or `None` to cancel the reassignment.
     nodes: Option<Vec<NodeId>>,
-    /// The new replication factor, if replicas are only added or reordered.
-    added_to: Option<u16>,
 }
 
 /// The valid reassignments of one topic in a request. Partitions with the same replica set and the
@@ -158,58 +155,21 @@ impl TopicPlan {
     }
 
     fn into_commands(mut self, cluster: PlacementContext<'_>, topic: &Topic, steps: &mut Steps) {
-        let kind_of = |factor: Option<u16>| {
-            let factor = Replicas::Factor(factor.unwrap_or(u16::MAX));
-            match cluster.placement(factor, &topic.overrides, topic.is_internal()) {
-                Placement::Replicated { kind, .. } => kind,
-                other => unreachable!("a replication factor is placed as {other:?}"),
-            }
+        let factor = Replicas::Factor(u16::MAX);
+        let kind = match cluster.placement(factor, &topic.overrides, topic.is_internal()) {
+            Placement::Replicated { kind, .. } => kind,
+            other => unreachable!("a replication factor is placed as {other:?}"),
         };
-        let results = |moves: &[PartitionMove]| moves.iter().map(|it| it.result).collect();
-        let (id, targets) = (topic.id, &self.targets);
-        if cluster.known.supports(MetadataVersion::LastCopy) {
-            self.moves.sort_by_key(|it| it.group);
-            for moves in split_by_groups(&self.moves, |it| it.group) {
-                let groups = moves.chunk_by(|one, next| one.group == next.group);
-                let groups = Vec::from_iter(groups.map(|moves| ReassignedPartitions {
-                    replicas: targets[moves[0].group].nodes.clone(),
-                    partitions: moves.iter().map(|it| it.partition).collect(),
-                }));
-                let (count, kind) = (groups.len(), kind_of(None));
-                steps.push(
-                    Command::ReassignListed { id, groups, kind },
-                    count,
-                    results(moves),
-                );
-            }
-            return;
-        }
-        // Older releases know only commands for consecutive partitions.
-        let added_to = |it: &PartitionMove| targets[it.group].added_to;
-        let ranges = (self.moves).chunk_by(|one, next| {
-            one.partition + 1 == next.partition && added_to(one) == added_to(next)
-        });
-        for moves in ranges.flat_map(|range| range.chunks(REASSIGNED_AT_ONCE_MAX)) {
-            let lists = moves.iter().map(|it| targets[it.group].nodes.clone());
-            let (first, kind) = (moves[0].partition, kind_of(added_to(&moves[0])));
-            let command = if added_to(&moves[0]).is_some() {
-                let replicas = lists.flatten().collect();
-                Command::AddReplicas {
-                    id,
-                    first,
-                    replicas,
-                    kind,
-                }
-            } else {
-                let replicas = lists.collect();
-                Command::Reassign {
-                    id,
-                    first,
-                    replicas,
-                    kind,
-                }
-            };
-            steps.push(command, 1, results(moves));
+        self.moves.sort_by_key(|it| it.group);
+        for moves in split_by_groups(&self.moves, |it| it.group) {
+            let groups = moves.chunk_by(|one, next| one.group == next.group);
+            let groups = Vec::from_iter(groups.map(|moves| ReassignedPartitions {
+                replicas: self.targets[moves[0].group].nodes.clone(),
+                partitions: moves.iter().map(|it| it.partition).collect(),
+            }));
+            let (id, count, kind) = (topic.id, groups.len(), kind.clone());
+            let results = moves.iter().map(|it| it.result).collect();
+            steps.push(Command::ReassignListed { id, groups, kind }, count, results);
         }
     }
 }
@@ -271,12 +231,7 @@ fn reassign(
     }
     let possible = cluster.known.check_replicas(location, &nodes);
     possible.map_err(|refusal| ApiError::from(&refusal))?;
-    let current = set.map_or(before, |set| &set.nodes);
-    let is_addition = current.iter().all(|node| nodes.contains(node));
-    Ok(Some(Target {
-        added_to: is_addition.then_some(nodes.len() as u16),
-        nodes: Some(nodes),
-    }))
+    Ok(Some(Target { nodes: Some(nodes) }))
 }
 
 /// Validates the cancellation of a partition's reassignment.
@@ -290,10 +245,7 @@ fn cancel(
     };
     let possible = metadata.check_replicas(location, &set.former());
     possible.map_err(|refusal| ApiError::from(&refusal))?;
-    Ok(Target {
-        nodes: None,
-        added_to: None,
-    })
+    Ok(Target { nodes: None })
 }
 
 /// Validates a reassignment on a single node, whose shards clients may see as brokers.

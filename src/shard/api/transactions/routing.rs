@@ -5,7 +5,7 @@
 use crate::coordinator::transactions::is_marker_done;
 use crate::partitions::unverified::VerificationError;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
-use thalweg_cluster::{MetadataVersion, PartitionLocation};
+use thalweg_cluster::PartitionLocation;
 use thalweg_journal::StreamId;
 use thalweg_log::LogError;
 use thalweg_txn::{TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnResponse};
@@ -87,9 +87,7 @@ impl Shard {
             let (id, newest) = ((token, PartIndex(0)), Some(newest));
             return self.send_to_txn_coordinator(id, home.shard, home.partition, request, newest);
         }
-        let image = self.metadata.image();
-        let is_supported = image.is_some_and(|image| image.supports(MetadataVersion::Repair));
-        let newest = is_supported.then_some(newest);
+        let newest = Some(newest);
         let request = PeerRequest::Verify { request, newest };
         self.send_to_leader(home, (token, PartIndex(0)), request);
     }

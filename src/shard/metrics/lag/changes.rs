@@ -54,16 +54,11 @@ struct Poll {
 
 impl Changes {
     /// Starts a poll. Returns its requests, which must have `token`, and their index as the part.
-    pub fn begin(
-        &mut self,
-        token: Token,
-        may_query_peers: bool,
-        now: Ticks,
-    ) -> Vec<(Leader, Generation)> {
-        self.leaders.retain(|(node, _), state| {
+    pub fn begin(&mut self, token: Token, now: Ticks) -> Vec<(Leader, Generation)> {
+        self.leaders.retain(|_, state| {
             let is_gone = state.answer == Answer::Missing && !state.is_needed;
             (state.answer, state.is_needed) = (Answer::Missing, false);
-            !is_gone && (node.is_none() || may_query_peers)
+            !is_gone
         });
         self.streams.clear();
         self.poll = Some(Poll {

@@ -145,12 +145,7 @@ impl LagMonitor {
 
     /// Starts a round if one is due. Returns the requests for `on_changes`, which must have
     /// `token`, and their index as the part.
-    pub fn begin_if_due(
-        &mut self,
-        token: Token,
-        may_query_peers: bool,
-        now: Ticks,
-    ) -> Vec<(Leader, Generation)> {
+    pub fn begin_if_due(&mut self, token: Token, now: Ticks) -> Vec<(Leader, Generation)> {
         let is_running = self.changes.poll_ends_at().is_some() || !self.in_flight.is_empty();
         if is_running || now < self.next_round {
             return Vec::new();
@@ -160,7 +155,7 @@ impl LagMonitor {
             self.next_round = now + thalweg_base::Span::seconds(40);
         }
         self.groups.begin_round();
-        self.changes.begin(token, may_query_peers, now)
+        self.changes.begin(token, now)
     }
 
     /// Handles a leader's list of changed partitions.

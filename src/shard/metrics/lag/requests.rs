@@ -6,7 +6,6 @@ use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use crate::timers::{Token, TokenOwner};
 use thalweg_base::limits::LAG_CHANGES_PER_LEADER_MAX;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::MetadataVersion;
 use thalweg_journal::{ChangedStreams, Generation};
 use thalweg_log::{Backlog, BacklogQuery};
 
@@ -18,9 +17,6 @@ impl Shard {
         if is_stopping || !self.lag.as_mut().is_some_and(|lag| lag.wake(now)) {
             return;
         }
-        let metadata = self.metadata.image();
-        let may_query_peers =
-            metadata.is_some_and(|it| it.supports(MetadataVersion::AccessAndMetrics));
         let (token, mut requests) = (self.turn.next_token(TokenOwner::Lag), Vec::new());
         let repeated = (self.lag.as_mut()).and_then(|lag| lag.repeat_if_due(token, now.ticks));
         let lag = self.lag.as_ref().filter(|_| repeated.is_none());
@@ -33,7 +29,7 @@ impl Shard {
             requests.extend(slice.requests.drain(..).map(backlogs));
             lag.on_sent(token, slice, now.ticks);
         } else {
-            for ((node, shard), since) in lag.begin_if_due(token, may_query_peers, now.ticks) {
+            for ((node, shard), since) in lag.begin_if_due(token, now.ticks) {
                 requests.push((node, PeerRequest::Changes(shard, since)));
             }
         }

@@ -8,7 +8,7 @@ use crate::coordinator::Coordinators;
 use crate::message::PartIndex;
 use crate::view::BrokerView;
 use thalweg_base::limits::{LAG_GROUP_COST, LAG_QUERY_COST, LAG_SLICE_PARTITIONS_MAX};
-use thalweg_cluster::{Metadata, MetadataVersion, PartitionLocation, Topic, Uuid};
+use thalweg_cluster::{Metadata, PartitionLocation, Topic, Uuid};
 use thalweg_groups::{GroupProgress, OFFSETS_TOPIC};
 use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset, TopicConfig};
@@ -61,8 +61,6 @@ struct Collector<'a> {
     coordinators: &'a Coordinators,
     groups: &'a TrackedGroups,
     changes: &'a Changes,
-    /// Whether all nodes can decode the queries.
-    may_query_peers: bool,
     /// The remaining work, in the unit of `LAG_QUERY_COST`.
     budget: usize,
     /// The index in `Slice::requests` of each leader's request.
@@ -94,7 +92,6 @@ impl Slice {
             coordinators,
             groups: tracked,
             changes,
-            may_query_peers: image.supports(MetadataVersion::AccessAndMetrics),
             budget: LAG_SLICE_PARTITIONS_MAX * LAG_QUERY_COST,
             request_of: BTreeMap::new(),
             slice: Self::default(),
@@ -359,6 +356,6 @@ impl Collector<'_> {
         }
         let (node, epoch) = self.image.leader_of(location)?;
         let shard = self.image.shard_on(node, location);
-        (self.may_query_peers).then_some(((Some(node), shard), epoch))
+        Some(((Some(node), shard), epoch))
     }
 }

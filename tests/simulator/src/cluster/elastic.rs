@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::logins::SUPER_USER;
 use super::{ClientSocket, Cluster, PEER_PORT};
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::MetadataVersion;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::{ListenerAddress, QuorumLog};
-use thalweg_shard::testing::{OlderRelease, Overrides};
+use thalweg_shard::testing::Overrides;
 use thalweg_shard::{ClusterConfig, JoinClient, JoinProgress, Peer};
 
 /// The largest unfragmented frame. It is small, so that the snapshots of all tests exceed it.
@@ -17,7 +18,8 @@ pub const LINK_FRAME_BYTES_MAX: ByteCount = ByteCount::kib(2);
 #[derive(Default)]
 pub struct Deployment {
     /// The metadata version that new processes claim, if they are of an earlier release. Running
-    /// processes keep theirs when this is cleared, as in a rolling upgrade.
+    /// processes keep theirs when this is cleared, as in a rolling upgrade. A version below
+    /// `OLDEST_PEER` leaves the registrations of such a release, but not its behaviour.
     pub older_version: Option<u16>,
     /// The number of separate controllers: see `Cluster::separate_first`.
     pub controllers: usize,
@@ -85,35 +87,24 @@ impl Cluster {
             port: 9092,
         };
         let recovery = self.recovery.clone().filter(|(of, _)| *of == node);
-        self.apply_overrides();
+        let link_frame_bytes_max = Some(LINK_FRAME_BYTES_MAX);
+        Overrides {
+            link_frame_bytes_max,
+        }
+        .set();
         ClusterConfig {
             peers,
             joins,
             role: self.role_of(node),
             port: PEER_PORT,
             process: self.processes,
+            level: (self.deployment.older_version).unwrap_or(MetadataVersion::LATEST.level()),
             listeners: vec![listener],
             journals: vec![self.journal_of(node).incarnation; shards],
             secret: self.secrets.0.into(),
             other_secret: self.secrets.1.map(Into::into),
             recovery: recovery.map(|it| it.1),
         }
-    }
-
-    /// Applies the deployment to the process that starts now.
-    fn apply_overrides(&self) {
-        let older_release = self
-            .deployment
-            .older_version
-            .map(|metadata_version| OlderRelease {
-                metadata_version,
-                last_process: self.processes,
-            });
-        let overrides = Overrides {
-            older_release: older_release.or(Overrides::get().older_release),
-            link_frame_bytes_max: Some(LINK_FRAME_BYTES_MAX),
-        };
-        overrides.set();
     }
 
     /// Gives a machine that is down a new peer address. The old one then refuses connections.

@@ -6,7 +6,6 @@ use simulator::broker::configs::{self, APPEND, BROKER, SET, edit_of};
 use simulator::broker::{batch_of, produce_of};
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::{MetadataVersion, Recovery};
-use thalweg_shard::testing::{OlderRelease, Overrides};
 use thalweg_wire::codes::CLEANUP_HOLDS;
 use thalweg_wire::messages::DescribeClusterRequest;
 
@@ -261,45 +260,9 @@ fn limits_by_time_and_by_size_on_different_brokers_delete_what_exceeds_both() {
 }
 
 #[test]
-fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
-    let mut cluster = Cluster::down(6_742, 1);
-    let older_release = Some(OlderRelease {
-        metadata_version: MetadataVersion::MixedShards.level(),
-        last_process: 1,
-    });
-    let overrides = Overrides {
-        older_release,
-        ..Overrides::default()
-    };
-    overrides.set();
-    let registered = |cluster: &mut Cluster| {
-        cluster.until_healthy();
-        cluster.advance(Span::seconds(10));
-        let known = cluster.metadata(0).expect("it is up");
-        let members = known.registrations();
-        members.filter(|it| it.cleanup_defaults.is_some()).count()
-    };
-    (0..NODES).for_each(|node| cluster.boot(node));
-    assert_eq!(registered(&mut cluster), 0);
-
-    cluster.kill(0);
-    cluster.boot(0);
-
-    assert_eq!(registered(&mut cluster), NODES);
-}
-
-#[test]
 fn an_upgrade_keeps_what_a_stopped_broker_keeps_until_the_brokers_agree() {
     let mut cluster = Cluster::down(6_746, 1);
-    let older_release = Some(OlderRelease {
-        metadata_version: MetadataVersion::Mirror.level(),
-        last_process: NODES as u64,
-    });
-    let overrides = Overrides {
-        older_release,
-        ..Overrides::default()
-    };
-    overrides.set();
+    cluster.deployment.older_version = Some(MetadataVersion::FaultModel.level() - 1);
     cluster
         .node_configs
         .extend([(0, KEY, "1000"), (1, KEY, "1000"), (2, KEY, "-1")]);
@@ -310,11 +273,10 @@ fn an_upgrade_keeps_what_a_stopped_broker_keeps_until_the_brokers_agree() {
     cluster.until_healthy();
     cluster.create_topic(0, TOPIC, 1);
     cluster.produce("first");
-    for node in 0..NODES {
-        cluster.kill(node);
-        cluster.boot(node);
-        cluster.until_healthy();
-    }
+    (0..NODES).for_each(|node| cluster.kill(node));
+    cluster.deployment.older_version = None;
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
     cluster.advance(Span::seconds(10));
 
     cluster.kill(2);

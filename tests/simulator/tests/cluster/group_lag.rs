@@ -6,10 +6,8 @@ use simulator::broker::group_lag::{ACCURATE_WITHIN, Lag, TIME, lags, record_at};
 use simulator::broker::groups::commit_of;
 pub use simulator::cluster::group_lag::*;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::MetadataVersion;
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_runtime::sim::LinkSpeed;
-use thalweg_shard::testing::{OlderRelease, Overrides};
 use thalweg_wire::messages::ElectLeadersRequest;
 
 const PARTITIONS: i32 = 6;
@@ -164,24 +162,4 @@ fn lag_is_partial_and_keeps_its_age_while_responses_are_lost() {
     assert_eq!((&*partial.topic, partial.records, oldest), LAG);
     observed.advance(ACCURATE_WITHIN);
     assert_eq!(observed.reports(), [(coordinator, vec![LAG])]);
-}
-
-#[test]
-fn no_other_node_is_queried_while_one_runs_an_older_release() {
-    let mut observed = Observed::start(805, [1; NODES]);
-    let coordinator = observed.coordinator(0);
-    // The first process is node 0's, which registers that version at its next tick.
-    let older_release = Some(OlderRelease {
-        metadata_version: MetadataVersion::AccessAndMetrics.level() - 1,
-        last_process: 1,
-    });
-    let overrides = Overrides {
-        older_release,
-        ..Overrides::default()
-    };
-
-    overrides.set();
-    observed.advance(ACCURATE_WITHIN);
-
-    assert_eq!(observed.reports(), [(coordinator, vec![])]);
 }

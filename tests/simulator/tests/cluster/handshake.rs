@@ -1,15 +1,10 @@
-//! Tests of the peer handshake: connections without the cluster secret, and the last release's
-//! format.
+//! Tests of the peer handshake: connections without the cluster secret, and probes.
 
-use std::sync::Arc;
-
-use super::{ClientSocket, Cluster, NODES};
+use super::{Cluster, NODES};
 use thalweg_base::limits::GREETING_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::{Command, Findings, MetadataVersion, ProposalToken, Registration};
 use thalweg_runtime::sim::logged;
-use thalweg_shard::testing::{FRAGMENT, HEARTBEAT, RAFT};
-use thalweg_shard::testing::{Hello, is_proven, prove};
+use thalweg_shard::testing::{Hello, is_proven};
 
 /// A reflection attack: the client replays one connection's challenge on a second connection.
 #[test]
@@ -88,8 +83,8 @@ fn a_node_with_a_wrong_secret_rejoins_once_it_has_the_right_one() {
     assert_eq!(expected.count(), NODES - 1, "one line of each: {lines:#?}");
 }
 
-/// Builds node 0's `Hello` to node 1, as the last release and `doctor` send it.
-fn legacy_hello(shard: u16) -> Hello {
+/// Builds node 0's `Hello` to node 1, as `doctor` sends it.
+fn probe_hello(shard: u16) -> Hello {
     Hello {
         from: NodeId(0),
         to: NodeId(1),
@@ -106,7 +101,7 @@ fn legacy_hello(shard: u16) -> Hello {
 fn a_large_frame_before_the_proof_closes_the_connection_at_its_length() {
     let mut cluster = Cluster::formed(97);
     let [fresh, greeted] = [0; 2].map(|_| cluster.connect_as_peer(1));
-    cluster.send_frame(greeted, &legacy_hello(0).encode());
+    cluster.send_frame(greeted, &probe_hello(0).encode());
     cluster.receive_hello(greeted);
 
     for end in [fresh, greeted] {
@@ -126,54 +121,13 @@ fn each_of_64_shards_answers_the_first_greeting_that_names_it() {
 
     for shard in 0..64 {
         let end = cluster.connect_as_peer(1);
-        let hello = legacy_hello(shard);
+        let hello = probe_hello(shard);
         cluster.send_frame(end, &hello.encode());
 
         let (reply, proof) = cluster.receive_hello(end);
         assert_eq!(reply.shard, shard);
         assert!(is_proven(b"a secret", &reply, &hello, &proof));
     }
-}
-
-/// Links node 0 as the last release does. Returns the connection, and the kinds of its frames.
-fn legacy_link(cluster: &mut Cluster) -> (ClientSocket, Vec<u8>) {
-    let (end, hello) = (cluster.connect_as_peer(1), legacy_hello(0));
-    cluster.send_frame(end, &hello.encode());
-    let (reply, _) = cluster.receive_hello(end);
-    cluster.send_frame(end, &prove(b"a secret", &hello, &reply));
-    cluster.advance(Span::millis(500));
-    let frames = std::iter::from_fn(|| cluster.take_frame(end));
-    (end, frames.map(|frame| frame[0]).collect())
-}
-
-#[test]
-fn a_node_of_the_last_release_gets_heartbeats_and_once_it_has_registered_also_replication() {
-    let mut cluster = Cluster::formed(99);
-    cluster.kill(0);
-    cluster.advance(Span::seconds(3));
-    let known = cluster.metadata(1).and_then(|it| it.member(NodeId(0)));
-    let registration = Command::EnrollNode {
-        node: NodeId(0),
-        facts: Arc::new(Registration {
-            level: MetadataVersion::Repair.level() - 1,
-            ..Registration::clone(known.expect("it is a member"))
-        }),
-        found: Findings::default(),
-    };
-
-    let (first, before) = legacy_link(&mut cluster);
-    let machine = cluster.net.world(1).machine_mut(ShardId::ZERO);
-    let quorum = machine.and_then(|it| it.parts_mut().controller?.quorum());
-    (quorum.expect("it is up")).propose(&registration, ProposalToken(u64::MAX));
-    cluster.advance(Span::millis(500));
-    assert!(cluster.closed.contains(&first));
-    let (_, kinds) = legacy_link(&mut cluster);
-
-    assert!(before.contains(&HEARTBEAT), "{before:?}");
-    assert!(before.iter().all(|kind| *kind >= RAFT), "{before:?}");
-    assert!(kinds.contains(&HEARTBEAT), "{kinds:?}");
-    assert!(kinds.iter().any(|kind| *kind < RAFT));
-    assert!(!kinds.contains(&FRAGMENT), "{kinds:?}");
 }
 
 #[test]

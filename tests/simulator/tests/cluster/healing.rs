@@ -8,7 +8,6 @@ use simulator::broker::{batch_of, fetch_of, produce_of};
 use simulator::cluster::compaction;
 use simulator::cluster::set_aside::TOPIC;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::MetadataVersion;
 
 fn stop(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| cluster.stop(*node));
@@ -50,32 +49,23 @@ fn a_compacted_replica_keeps_its_log_after_the_others_have_restarted() {
 }
 
 #[test]
-fn an_outage_leaves_no_copy_of_an_unacknowledged_tail_once_all_nodes_are_upgraded() {
-    for (version, copies) in [
-        (MetadataVersion::FaultModel, 0),
-        (MetadataVersion::Mirror, 1),
-    ] {
-        let mut cluster = with_configs(8_906, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-        write(&mut cluster, 0, "both");
-        cluster.deployment.older_version = Some(version.level());
-        kill_and_wait(&mut cluster, 4);
-        cluster.boot(4);
-        cluster.until_healthy();
-        cluster.isolate(2);
-        cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"tail")), 9);
-        cluster.until("node 3 leads", |it| leader(it, 0) == Some(3));
-        cluster.kill(2);
-        cluster.net.heal();
-        kill_and_wait(&mut cluster, 3);
-        cluster.boot(3);
-        cluster.until("node 3 leads again", |it| leader(it, 0) == Some(3));
+fn an_outage_leaves_no_copy_of_an_unacknowledged_tail() {
+    let mut cluster = with_configs(8_906, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    write(&mut cluster, 0, "both");
+    cluster.isolate(2);
+    cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"tail")), 9);
+    cluster.until("node 3 leads", |it| leader(it, 0) == Some(3));
+    cluster.kill(2);
+    cluster.net.heal();
+    kill_and_wait(&mut cluster, 3);
+    cluster.boot(3);
+    cluster.until("node 3 leads again", |it| leader(it, 0) == Some(3));
 
-        cluster.boot(2);
-        cluster.until_healthy();
+    cluster.boot(2);
+    cluster.until_healthy();
 
-        check(&mut cluster, 0, &["both"]);
-        assert_eq!(cluster.values_set_aside_on(2), vec![["tail"]; copies]);
-    }
+    check(&mut cluster, 0, &["both"]);
+    assert_eq!(cluster.set_aside_on(2), []);
 }
 
 /// In a relaxed set a crash leads to an unclean election, which the replica has not missed.

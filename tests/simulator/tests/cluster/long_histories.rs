@@ -4,21 +4,17 @@
 
 use super::Cluster;
 use super::moves::cluster_with;
-use super::planted::code_of;
 use super::scripted::TOPIC;
 use simulator::broker::configs::{BROKER, SET, edit_of};
-use simulator::broker::{create_topic_request, produce_of};
+use simulator::broker::create_topic_request;
 use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::MetadataVersion;
-use thalweg_wire::batch::{BatchBuilder, NewRecord};
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 
 const VALUE: &str = "a rare value";
 const ONE_IS_ENOUGH: &[(&str, &str)] = &[("min.insync.replicas", "1")];
-const POLICY: &str = "cleanup.policy";
 const SCRUB_RATE: u64 = 200_000;
 
 fn stop(cluster: &mut Cluster, node: usize) {
@@ -104,61 +100,6 @@ fn a_follower_keeps_the_only_good_copy_after_many_leader_epochs() {
     let unguarded = "epochs are not restored + unknown epochs count as different \
                      + records are removed without proof";
     assert!(!follower_keeps_the_record(released, unguarded));
-}
-
-/// Node 2 misses 40 epochs in a cluster that is not fully upgraded, whose leader forgets them as
-/// the last release does. Returns the number of its copies after it has truncated its whole log.
-fn copies_under_an_older_leader(policy: &str, leave: fn(&mut Cluster, usize)) -> usize {
-    let mut cluster = Cluster::down_of(6_704, &[1; 3]);
-    cluster.deployment.older_version = Some(MetadataVersion::LastCopy.level() - 1);
-    (0..3).for_each(|node| cluster.boot(node));
-    cluster.until_healthy();
-    let mut request = create_topic_request(TOPIC, -1, &[ONE_IS_ENOUGH[0], (POLICY, policy)]);
-    let ids = [1, 2].map(|node| BrokerId(NodeId(node).broker_id()));
-    let assignment = CreatableReplicaAssignment::default().with_broker_ids(ids.to_vec());
-    request.topics[0].assignments = vec![assignment];
-    cluster.create(&request).expect("it is new");
-    let others = create_others(&mut cluster, 40, &[2, 1]);
-    let write = |cluster: &mut Cluster| {
-        let batch = BatchBuilder::new().record(NewRecord {
-            timestamp: 1_760_000_000_000,
-            key: Some(b"key"),
-            value: None,
-            headers: &[],
-        });
-        let request = produce_of(TOPIC, 0, -1, batch.build());
-        cluster.until("a record is acknowledged", |it| {
-            code_of(&it.call(1, &request, 9)).is_none()
-        });
-    };
-    write(&mut cluster);
-    cluster.advance(Span::seconds(1));
-    leave(&mut cluster, 2);
-    cluster.until_fenced(2);
-    for name in &others {
-        cluster.reassign_all(name, Some(&[1, 2]));
-        cluster.advance(Span::millis(20));
-        write(&mut cluster);
-    }
-
-    cluster.boot(2);
-    cluster.until_healthy();
-
-    cluster.set_aside_on(2).len()
-}
-
-#[test]
-fn a_compacted_or_crashed_follower_keeps_a_copy_of_what_an_older_leader_has_it_truncate() {
-    let released =
-        "only 32 epochs are kept + epochs are not restored + unknown epochs count as different";
-    let cases = [
-        ("compact", stop as fn(&mut Cluster, usize)),
-        ("delete", Cluster::kill),
-    ];
-    for (policy, leave) in cases {
-        let _planted = plant(released);
-        assert_eq!(copies_under_an_older_leader(policy, leave), 1, "{policy}");
-    }
 }
 
 fn limit_the_scrub(cluster: &mut Cluster) {

@@ -43,6 +43,7 @@ mod min_isr;
 mod mirror_append;
 mod mixed_shards;
 mod moves;
+mod older_nodes;
 mod operator_elections;
 mod placement;
 mod planted;

@@ -1,4 +1,4 @@
-//! The mirror append in a cluster: commit, failover, catch-up and the metadata version.
+//! The mirror append in a cluster: commit, failover and catch-up.
 
 use bytes::Bytes;
 
@@ -9,7 +9,6 @@ use simulator::broker::{create_topic_request, fetch_of, produce_of};
 use simulator::clients::copied::*;
 use simulator::clients::fetched::{self, Offsets};
 use thalweg_base::Span;
-use thalweg_cluster::MetadataVersion;
 use thalweg_wire::messages::ProduceRequest;
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorAppend};
 
@@ -222,30 +221,4 @@ fn gaps_of_the_source_do_not_count_as_tombstones_that_a_replica_may_have_missed(
         let forgotten = owner.partitions.forgotten(&owner.journal, place.stream);
         assert_eq!(forgotten.0, 0, "{node}");
     }
-}
-
-#[test]
-fn the_state_needs_the_metadata_version_and_a_cluster_gets_it_node_by_node() {
-    let mut cluster = Cluster::down(7, 1);
-    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level());
-    (0..NODES).for_each(|node| cluster.boot(node));
-    cluster.until_healthy();
-    cluster.create_topic(0, TOPIC, 1);
-    cluster.deployment.older_version = None;
-    let check = create_topic_request("other", 1, &[MIRRORING]).with_validate_only(true);
-    let why =
-        "mirror.state needs metadata version 14, and the cluster has 12: upgrade all its nodes";
-
-    for node in 0..NODES {
-        assert_eq!(set_state(&mut cluster, "mirroring"), (42, why.to_owned()));
-        let checked = cluster.call(0, &check, 7).topics.remove(0);
-        assert_eq!(checked.error_message.as_deref(), Some(why));
-        cluster.kill(node);
-        cluster.boot(node);
-        cluster.until_healthy();
-    }
-
-    assert_eq!(set_state(&mut cluster, "mirroring").0, 0);
-    let copied = mirror(&mut cluster, MirrorAppend::new(0, -1), &sample(0));
-    assert_eq!(copied, (0, 21));
 }

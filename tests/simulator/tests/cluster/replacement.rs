@@ -6,8 +6,8 @@ use super::roster::unregistration;
 use super::scripted::TOPIC;
 use simulator::broker::create_topic_request;
 use thalweg_base::{NodeId, Span};
+use thalweg_cluster::Recovery;
 use thalweg_cluster::lineage::JoinRefusal;
-use thalweg_cluster::{MetadataVersion, Recovery};
 
 fn formed(seed: u64, shards: &[u16], listed: usize) -> Cluster {
     let mut cluster = Cluster::elastic(seed, shards, listed);
@@ -155,26 +155,18 @@ fn a_survivor_with_a_partition_that_moved_to_it_does_not_join_one_that_missed_th
 
 /// Requests a move through node 3, which misses the result. The operator then reverses the move.
 /// Returns true if the partition is on its first nodes after node 3 has returned.
-fn reversal_stays((older_version, is_delivered): (Option<u16>, bool)) -> bool {
+fn reversal_stays() -> bool {
     let mut cluster = Cluster::elastic(708, &[1; 4], 4);
-    cluster.deployment.older_version = older_version;
     (0..4).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
     cluster.create_assigned(&[0, 1]);
     cluster.until_healthy();
     let target = [0, 2].map(|node| NodeId(node).broker_id());
     for other in 0..3 {
-        match is_delivered {
-            true => cluster.net.cut_one_way(other, 3),
-            false => cluster.net.cut(other, 3),
-        }
+        cluster.net.cut(other, 3);
     }
     cluster.send_request(3, &reassignment_of(TOPIC, &[(0, &target)]), 1);
-    if is_delivered {
-        cluster.until("it has moved", |it| it.is_on(TOPIC, &[0, 2]));
-    } else {
-        cluster.move_all(TOPIC, &[0, 2]);
-    }
+    cluster.move_all(TOPIC, &[0, 2]);
     cluster.move_all(TOPIC, &[0, 1]);
     (0..3).for_each(|other| cluster.net.reset(other, 3));
 
@@ -187,10 +179,7 @@ fn reversal_stays((older_version, is_delivered): (Option<u16>, bool)) -> bool {
 
 #[test]
 fn a_reassignment_that_is_sent_again_does_not_undo_a_later_one() {
-    // Only an older controller decides the command of a node that does not receive its messages.
-    let older = Some(MetadataVersion::LastCopy.level() - 1);
-    let cases = [(older, true), (older, false), (None, false)];
-    assert_eq!(cases.map(reversal_stays), [true; 3]);
+    assert!(reversal_stays());
 }
 
 /// Returns the default replication of a node that has joined one other, after a third machine got

@@ -1,14 +1,10 @@
 //! Tests of the summaries that the nodes' consoles exchange.
 
-use std::sync::Arc;
-
 use super::group_lag::Observers;
 use super::{Cluster, NODES};
 pub use simulator::cluster::summaries::*;
+use thalweg_base::Span;
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
-use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::{Command, Findings, MetadataVersion, Registration};
-use thalweg_runtime::Machine;
 
 fn observed(seed: u64) -> (Cluster, Observers) {
     let mut cluster = Cluster::down_with(seed, [2, 1, 3]);
@@ -81,46 +77,6 @@ fn summaries_do_not_pile_up_for_a_link() {
         .collect();
     assert!(matches!(newest[..], [(0, ..=32)]), "{newest:?}");
     assert_eq!(exchange(&mut cluster, &mut observers, 100)[1], [0, 2]);
-}
-
-#[test]
-fn no_summary_is_sent_while_a_node_may_run_an_older_release() {
-    let (mut cluster, mut observers) = observed(813);
-    for (level, is_replaced, expected) in [
-        (
-            MetadataVersion::AccessAndMetrics.level() - 1,
-            false,
-            [0, 0, 0],
-        ),
-        (MetadataVersion::AccessAndMetrics.level(), true, [0, 0, 1]),
-    ] {
-        let shard = cluster.net.world(0).machine_mut(ShardId::ZERO);
-        let shard = shard.expect("it is up");
-        let (original, node) = (shard.parts().metadata.image.clone(), NodeId(1));
-        let known = shard
-            .parts_mut()
-            .metadata
-            .image
-            .as_mut()
-            .expect("it has joined");
-        let mut facts = Registration::clone(known.member(node).expect("it is registered"));
-        let found = Findings {
-            ended: is_replaced.then_some(facts.process),
-            ..Findings::default()
-        };
-        (facts.level, facts.process) = (level, facts.process ^ u64::from(is_replaced));
-        let facts = Arc::new(facts);
-        let enrolled = known.apply(&Command::EnrollNode { node, facts, found });
-        enrolled.expect("the registration differs");
-
-        shard.share_summary(summary_of(0, 1, 5));
-        shard.parts_mut().metadata.image = original;
-        cluster.advance(Span::seconds(1));
-        observers.read(&mut cluster);
-
-        let counts = observers.0.iter().map(|it| it.others.summaries.len());
-        assert_eq!(counts.collect::<Vec<_>>(), expected);
-    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Tests of nodes with different shard counts during an upgrade. Until it has ended, a node's extra
-//! shards have no link to a smaller node. `mixed_shards` tests the time after it.
+//! Tests of nodes with different shard counts in a cluster from before the balancer. Until its
+//! operator turns that on, a node's extra shards have no link to a smaller node. `mixed_shards`
+//! tests the time after it.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ const PARTITIONS: i32 = 6;
 
 fn formed(seed: u64, shards: [u16; NODES]) -> Cluster {
     let mut cluster = Cluster::down_with(seed, shards);
-    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level() - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::Elastic.level() - 1);
     (0..NODES).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
     cluster
@@ -68,7 +69,7 @@ fn unequal_nodes_replicate_and_fail_over_on_the_shards_they_all_have() {
 #[test]
 fn a_node_with_too_few_shards_serves_list_groups_and_is_reported() {
     let mut cluster = Cluster::down_with(424, [2, 1, 1]);
-    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level() - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::Elastic.level() - 1);
     cluster.boot_as(0, false);
     cluster.advance(Span::seconds(1));
     cluster.create_topic(0, TOPIC, PARTITIONS);

@@ -319,7 +319,7 @@ fn a_coordinator_gives_a_final_error_only_when_its_followers_confirm_that_it_lea
 /// Grows a single node with two shards by two nodes with one. `before` runs on the single node.
 fn grown(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::down_with(seed, [2, 1, 1]);
-    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level() - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::Elastic.level() - 1);
     cluster.boot_as(0, false);
     cluster.advance(Span::seconds(1));
     before(&mut cluster);

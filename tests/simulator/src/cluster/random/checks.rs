@@ -42,7 +42,7 @@ impl Run {
             senders.all(|it| it.queued() == 0) && run.transactors.iter().all(|it| it.is_idle())
         })?;
         self.until("a mirrored topic is not promoted, or not read", |run| {
-            run.mirrored.iter().all(|it| it.is_done(&run.sim))
+            run.mirrored.iter().all(|it| it.is_done())
         })?;
         self.check_minimums();
         let ids: BTreeSet<_> = self.producers.iter().map(|it| it.id()).collect();
@@ -94,8 +94,7 @@ impl Run {
 
     /// Checks that the internal topics of a single node get more replicas once it has peers.
     pub fn check_internal_topics_grow(&mut self) -> Option<()> {
-        let is_current = self.sim.cluster.deployment.older_version.is_none();
-        if !self.sim.scenario.has(Feature::Growth) || !is_current {
+        if !self.sim.scenario.has(Feature::Growth) {
             return Some(());
         }
         self.until(

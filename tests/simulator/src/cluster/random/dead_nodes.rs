@@ -11,8 +11,8 @@ use super::sim::Sim;
 use crate::cluster::balance::request_of;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::{BalanceRequest, DEAD_NODE_KEY};
-use thalweg_cluster::{Metadata, MetadataVersion};
 use thalweg_runtime::sim::DiskFaults;
 
 pub const DURING_OUTAGE: &str = "a node is replaced while another is down";
@@ -86,9 +86,7 @@ fn has_movable_replica(known: &Metadata, node: NodeId) -> bool {
 
 /// Returns true if the controller must list a node that is down as dead, or has done so.
 fn can_be_replaced(known: &Metadata, node: NodeId) -> bool {
-    known.supports(MetadataVersion::Tiering)
-        && known.roster().cordoned.is_empty()
-        && (has_movable_replica(known, node) || !holds(known, node))
+    known.roster().cordoned.is_empty() && (has_movable_replica(known, node) || !holds(known, node))
 }
 
 impl Sim {

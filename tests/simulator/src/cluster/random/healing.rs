@@ -21,11 +21,11 @@ pub const EVENTS: &[&str] = &[NO_COPY, EXPIRED, COPY_EXPIRED];
 
 impl Run {
     /// Checks that stops, crashes, network faults and procedures have left no copy. Relaxed topics
-    /// and unclean elections can lose records, and an earlier release doubts every restart.
+    /// and unclean elections can lose records.
     /// `operator::clean_stops` checks relaxed topics without crashes.
     pub fn check_nothing_is_set_aside(&mut self) {
         let sim = &mut self.sim;
-        if sim.scenario.disk_loss != DiskLoss::None || sim.scenario.has(Feature::LastRelease) {
+        if sim.scenario.disk_loss != DiskLoss::None {
             return;
         }
         sim.tally.hit(NO_COPY);
@@ -59,10 +59,7 @@ impl Run {
                 partition.deletion_requested = i64::MAX;
             }
         }
-        let copies_expire = !sim.scenario.has(Feature::LastRelease);
-        let has_copy = |sim: &mut Sim| {
-            copies_expire && topics.iter().any(|it| sim.node_with_copy(it).is_some())
-        };
+        let has_copy = |sim: &mut Sim| topics.iter().any(|it| sim.node_with_copy(it).is_some());
         let had_copy = has_copy(sim);
 
         for topic in topics {

@@ -77,16 +77,16 @@ impl Mirrored {
         }
     }
 
-    /// Returns true if nothing is left to do, as in a cluster whose upgrade has not begun.
-    pub fn is_done(&self, sim: &Sim) -> bool {
-        self.phase == Phase::Done || sim.cluster.deployment.older_version.is_some()
+    /// Returns true if nothing is left to do.
+    pub fn is_done(&self) -> bool {
+        self.phase == Phase::Done
     }
 
     pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
         if self.phase == Phase::Copy && (!is_writing || self.appends_left == 0) {
             self.phase = Phase::Drain;
         }
-        if self.is_done(sim) {
+        if self.is_done() {
             return;
         }
         if !self.mirror.is_waiting() {

@@ -224,9 +224,8 @@ impl Scenario {
                 .broker_configs
                 .push(("log.scrub.interval.ms", interval));
         }
-        // The operator has given one broker a retention that the others do not have. At the
-        // metadata version of the last release, that broker applies it, as a Kafka broker does.
-        let shares_defaults = self.controllers == 0 && !self.has(Feature::LastRelease);
+        // The operator has given one broker a retention that the others do not have.
+        let shares_defaults = self.controllers == 0;
         // Of two brokers, it applies its own while the other is fenced.
         let has_two_others = self.nodes() > 2 && !self.has(Feature::ShrinkToTwo);
         if shares_defaults && has_two_others && stream(self.seed, "retention").one_in(3) {

@@ -4,10 +4,10 @@
 use super::faults::restart;
 use super::features::Feature;
 use super::run::Run;
-use thalweg_cluster::MetadataVersion;
+use thalweg_cluster::{MetadataVersion, OLDEST_PEER};
 
-/// The metadata version of the last release.
-pub const RELEASED_VERSION: u16 = MetadataVersion::MixedShards.level();
+/// The metadata version of the last release, which is the oldest that a peer may run.
+pub const RELEASED_VERSION: u16 = OLDEST_PEER.version.level();
 
 pub const UPGRADED: &str = "upgrade: all nodes have the new metadata version";
 

@@ -16,7 +16,7 @@ use crate::broker::{create_topic_request, name, text};
 use thalweg_access::acl::{Operation, ResourceType};
 use thalweg_base::random::Random;
 use thalweg_base::{Span, Ticks};
-use thalweg_cluster::{BrokerScope, Metadata, MetadataVersion};
+use thalweg_cluster::{BrokerScope, Metadata};
 use thalweg_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::*;
@@ -178,8 +178,7 @@ impl Commands {
 
     /// Sometimes sends a command to any broker, whatever its state.
     pub fn inject(&mut self, sim: &mut Sim) {
-        let has_deadlines = sim.metadata.supports(MetadataVersion::LastCopy);
-        if has_deadlines && self.sent.len() < COMMANDS_MAX && self.random.one_in(60) {
+        if self.sent.len() < COMMANDS_MAX && self.random.one_in(60) {
             let node = sim.shuffled_brokers(&mut self.random)[0];
             let candidates = self.candidates(sim);
             let command = pick(&mut self.random, &candidates);

@@ -100,10 +100,6 @@ impl Run {
     }
 
     fn operate(&mut self, procedures: &[(Feature, Procedure)]) -> Option<()> {
-        // Nodes that were never upgraded lack the safeguards that the procedures check.
-        if self.sim.cluster.deployment.older_version.is_some() {
-            return Some(());
-        }
         for (feature, procedure) in procedures {
             if let Some(mut random) = self.sim.scenario.stream_of(*feature) {
                 self.sim
