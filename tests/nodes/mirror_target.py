@@ -15,8 +15,6 @@ from mirror_commands import Mirror
 from mirror_sides import Side, assert_same_batches, eventually
 
 TOPIC, GROUP = "mirrored", "readers of mirrored"
-#: The refusals of an old node, and of a new one among old ones.
-NEEDS_UPGRADE = "nodes all have|upgrade all its nodes"
 
 
 def fill(source: Side) -> list[int]:
@@ -43,18 +41,9 @@ def new_source(thalweg: str, folder: str, servers: str) -> Iterator[tuple[Side, 
         yield source, Mirror(thalweg, folder, node.servers, servers)
 
 
-def assert_refused(thalweg: str, folder: str, servers: str) -> None:
-    """Checks that a cluster with a node of an earlier release gets no copy."""
-    with new_source(thalweg, folder, servers) as (_, mirror):
-        mirror.fails(NEEDS_UPGRADE, "check")
-        mirror.fails(NEEDS_UPGRADE, "run", "--until-caught-up")
-    assert TOPIC not in Side(servers).topics()
-
-
 def move_to(thalweg: str, folder: str, servers: str) -> None:
     with new_source(thalweg, folder, servers) as (source, mirror):
         target, values = Side(servers), fill(source)
-        # The feature turns on when the controller has seen that every node supports it.
         eventually("`mirror check` passes", lambda: mirror.attempt("check")[0] == 0)
 
         with mirror.running():

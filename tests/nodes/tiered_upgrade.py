@@ -1,20 +1,21 @@
-"""Nodes of the last release are upgraded one by one, and then tier a topic that they already had.
+"""Nodes of the last release with a tiered topic are upgraded one by one, and go back.
 
     python tiered_upgrade.py THALWEG FOLDER RELEASED
 
-Tiering is refused while a node of that release is left. Afterwards the release refuses the data
-directory, because it would take the local start for the log start.
+After each restart more records move to the bucket, and all are read from there.
 """
 
 import signal
 import sys
 from pathlib import Path
 
-from harness import TIMEOUT_S
-from tiered_harness import TIERED_TOPIC, TieredCluster
+from tiered_harness import TieredCluster
 
-RECORDS = "".join(f"{number}\n" for number in range(1000))
-ENABLE = ("config", "set", "--topic", "events", *map("=".join, TIERED_TOPIC.items()))
+RECORDS_PER_ROUND = 200
+
+
+def lines(numbers: range) -> str:
+    return "".join(f"{number}\n" for number in numbers)
 
 
 def await_serving(cluster: TieredCluster) -> None:
@@ -23,38 +24,30 @@ def await_serving(cluster: TieredCluster) -> None:
         cluster.await_healthy()
 
 
-def assert_whole(cluster: TieredCluster) -> None:
-    assert cluster.run("consume", "events", "--from-beginning", "--max-messages", 1000) == RECORDS
+def tier_more(cluster: TieredCluster, start: int) -> int:
+    """Writes records from the offset `start`, and reads all once they have moved. Returns the end."""
+    end = start + RECORDS_PER_ROUND
+    await_serving(cluster)
+    cluster.run("produce", "events", stdin=lines(range(start, end)))
+    cluster.until("all records move", lambda: cluster.local_start("events", 0) == end)
+    read = cluster.run("consume", "events", "--from-beginning", "--max-messages", end)
+    assert read == lines(range(end))
+    return end
 
 
 def check(thalweg: str, folder: Path, released: str, count: int) -> None:
     settings = {"remote.log.storage.url": f"file://{folder}/bucket"}
-    with TieredCluster(released, str(folder), count, {}) as cluster:
+    with TieredCluster(released, str(folder), count, settings) as cluster:
         await_serving(cluster)
-        cluster.run("topic", "create", "events", "--partitions", 1)
-        cluster.run("produce", "events", stdin=RECORDS)
-        cluster.thalweg = thalweg
-        for node in cluster.nodes:
-            refused = cluster.attempt(*ENABLE)
-            assert refused.returncode != 0, f"tiering is accepted before node {node} is upgraded"
-            cluster.end([node], signal.SIGTERM)
-            cluster.settings[node] = settings
-            cluster.start(node)
-            await_serving(cluster)
-
-        cluster.until("tiering is accepted", lambda: cluster.attempt(*ENABLE).returncode == 0)
-        cluster.until("all records move", lambda: cluster.local_start("events", 0) == 1000)
-        assert_whole(cluster)
-
-        cluster.end([1], signal.SIGTERM)
-        cluster.thalweg, cluster.settings[1] = released, {}
-        cluster.start(1)
-        assert cluster.processes.pop(1).wait(TIMEOUT_S) != 0
-        print(f"{count} nodes, with the release:", cluster.log(1)[-1])
-        cluster.thalweg, cluster.settings[1] = thalweg, settings
-        cluster.start(1)
-        await_serving(cluster)
-        assert_whole(cluster)
+        cluster.create_tiered("events")
+        end = tier_more(cluster, 0)
+        for program in thalweg, released:
+            cluster.thalweg = program
+            for node in cluster.nodes:
+                cluster.end([node], signal.SIGTERM)
+                cluster.start(node)
+                end = tier_more(cluster, end)
+        print(f"{count} nodes have tiered {end} records")
 
 
 def main(thalweg: str, top: str, released: str) -> None:

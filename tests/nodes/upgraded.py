@@ -4,14 +4,13 @@
 
 NODES is 1 or 3. librdkafka writes and reads transactions throughout. In the end the cluster has the
 nodes 2 to 4, and every committed record is there once. After the upgrade it is also the target of a
-mirror, which it must refuse while a node of a release without the mirror is left.
+mirror.
 """
 
 import signal
-import subprocess
 import sys
 
-from mirror_target import assert_refused, move_to
+from mirror_target import move_to
 from resizing import ResizedCluster, Topic
 
 WRITER = [sys.executable, "tests/clients/transaction_writer.py"]
@@ -19,15 +18,11 @@ READER = [sys.executable, "tests/clients/reader.py"]
 
 
 def upgrade(cluster, thalweg, topic):
-    usage = subprocess.run([cluster.thalweg, "mirror", "--help"], capture_output=True, check=False)
-    lacks_mirror = usage.returncode != 0
     # From here on, this is the program of the operator and of each node that starts.
     cluster.thalweg = thalweg
     if cluster.nodes == [1]:
         cluster.open_peer_port(1)
     for node in cluster.nodes:
-        if lacks_mirror:
-            assert_refused(thalweg, cluster.folder, cluster.members())
         cluster.restart(node, signal.SIGTERM)
         cluster.await_check()
         topic.await_progress()

@@ -1,8 +1,7 @@
-"""Clients keep running while a single node of 0.4.0 with default settings is upgraded.
+"""Clients keep running while a single node of the last release with default settings is upgraded.
 
     upgraded_clients.py THALWEG EARLIER FOLDER --client NAME WRITER READER...
 
-EARLIER shows its clients one broker for each shard, and THALWEG shows them only the first of these.
 Every record must be stored once, and each member that keeps its session must get it once. WRITER
 and READER take the arguments of writer.py and reader.py in tests/clients.
 """
@@ -15,8 +14,7 @@ import signal
 import time
 from itertools import pairwise
 
-from clients import QUIET, Member, Writer, check
-from confluent_kafka import Producer
+from clients import Member, Writer, check
 from harness import TIMEOUT_S
 from mixed_calls import DefaultNode
 
@@ -67,13 +65,6 @@ class Pipeline:
         return check(self.writer, servers)
 
 
-def brokers_of_a_producer(node):
-    producer = Producer({"bootstrap.servers": node.servers, "log_level": QUIET})
-    producer.produce("probe", b"a record")
-    assert producer.flush(TIMEOUT_S) == 0
-    return len(producer.list_topics("probe", TIMEOUT_S).brokers)
-
-
 def main():
     parser = argparse.ArgumentParser()
     for name in "thalweg", "earlier", "folder":
@@ -83,8 +74,6 @@ def main():
     os.environ["DEFAULT_SETTINGS"] = "1"
     with DefaultNode(given.earlier, given.folder) as node, contextlib.ExitStack() as cleanup:
         node.await_ready()
-        node.run("topic", "create", "probe", "--partitions", PARTITIONS)
-        assert brokers_of_a_producer(node) > 1, "the earlier release does not list its shards"
         pipelines = []
         for client in given.client:
             pipelines.append(Pipeline(node, *client))
@@ -99,7 +88,6 @@ def main():
         node.await_ready()
         started = time.time()
 
-        assert brokers_of_a_producer(node) == 1
         for pipeline in pipelines:
             pipeline.await_progress(started)
         for pipeline in pipelines:

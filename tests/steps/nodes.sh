@@ -20,10 +20,8 @@ step storm            rotating  90 alone  python 'five nodes lose and repeat not
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released   ci       300 idle   root 'the broker of the last release is built'
 step upgrade          ci       120 last   root,python,java,go 'upgrade, downgrade and later growth lose nothing'
-step upgrade_clients  ci        60 last   root,python,java,go "clients that know the last release's brokers outlive its upgrade"
-step upgrade_older    rotating 300 last   root,python,java,go 'the step upgrade from the release before the last'
-step upgrade_third    long     300 last   root,python,java,go 'the same from the third release'
-step upgrade_oldest   long     300 last   root,python,java,go 'the same from the first release with clusters'
+step upgrade_clients  ci        60 last   root,python,java,go 'clients outlive the upgrade of a single node'
+step upgrade_refused  rotating 300 last   python3 'an older cluster refuses a rolling upgrade, and takes one with a full stop'
 
 after upgrade build_released
 after upgrade_clients build_released
@@ -185,11 +183,9 @@ step_upgrade_clients() {
     return 1
 }
 
-step_upgrade_older() { RELEASED=$RELEASED_BEFORE step_upgrade; }
-
-step_upgrade_third() { RELEASED=$RELEASED_THIRD step_upgrade; }
-
-step_upgrade_oldest() { RELEASED=$RELEASED_SECOND step_upgrade; }
+step_upgrade_refused() {
+    RELEASED=$RELEASED_BEFORE step_build_released && operate upgrade_refused "$RELEASED_BROKER"
+}
 
 grow_released() { # the number of nodes that the release has
     local folder=$SCRATCH/upgraded-$1

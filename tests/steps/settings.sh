@@ -38,10 +38,8 @@ size() { # by default, with --long
 : "${COMPARED_WORK:=$(size transactions 'transactions compaction rebalance heartbeats')}"
 : "${COMPARED_APPLICATIONS=$(size '' 'java_streams copiers')}"
 
-: "${RELEASED:=0edef7cb}"        # the commit of the last release
-: "${RELEASED_BEFORE:=dc720419}" # and of the one before it
-: "${RELEASED_THIRD:=32f8b9c7}"  # and of the third
-: "${RELEASED_SECOND:=6786e400}" # and of the second
+: "${RELEASED:=c433d6c1}"        # the commit of the last release, which is the oldest peer
+: "${RELEASED_BEFORE:=0edef7cb}" # and of the one before it, whose nodes are refused
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${CHANGED_SECONDS:=420}" # the budget that changed paths may add to a run of CI

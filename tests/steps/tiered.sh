@@ -5,7 +5,7 @@ step tiered_commands   default  40 shared python3 "tiering's settings and thread
 step tiered_recovery   ci       90 shared python3 'restores, a replaced disk and an incomplete bucket lose no remote record'
 step tiered_faults     ci      150 alone  python 'three nodes and MinIO are killed under load, and lose nothing'
 step tiered_memory     ci       60 alone  root,python 'forty consumers read from MinIO through a broker in 256 MiB'
-step tiered_upgrade    ci       60 last   python3 'tiering waits for the upgrade of all nodes, and the last release then refuses them'
+step tiered_upgrade    ci       60 last   python3 'tiered topics stay whole through an upgrade, and back'
 step tiered_azurite    rotating 90 shared python3,npm "a node tiers to Azure's emulator"
 step tiered_gcs_client rotating 40 shared python3 'the client for gs:// works against MinIO'
 
