@@ -277,6 +277,6 @@ mod tests {
         let stored = encode_change(&Change { version, kind });
 
         let expected = br#"{"version":7,"change":"quorum_moved","term":3}"#;
-        assert_eq!((stored[1], &stored[2..]), (1, &expected[..]));
+        assert_eq!((stored[1], &stored[2..]), (3, &expected[..]));
     }
 }

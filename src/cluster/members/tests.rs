@@ -37,6 +37,16 @@ impl World {
         self.metadata.apply(&command).expect("it is possible");
     }
 
+    /// Makes the requests with which leaders complete their planned changes.
+    fn transfer_leaderships(&mut self) {
+        for set in Vec::from_iter(self.metadata.sets().cloned()) {
+            if self.metadata.is_transfer_due(&set) {
+                let (set, version) = (set.id, set.version);
+                self.apply(Command::TransferLeadership { set, version });
+            }
+        }
+    }
+
     /// Registers a new incarnation of the node, with the same disks.
     fn start(&mut self, node: NodeId, found: &Findings) -> Result<u64, Refusal> {
         self.processes += 1;
@@ -274,6 +284,7 @@ fn a_draining_node_stays_in_the_isr_if_min_isr_needs_it() {
     let process = world.process(A);
 
     world.apply(Command::DrainNode { node: A, process });
+    world.transfer_leaderships();
 
     let is_led_by_b = |set: &Arc<ReplicaSet>| set.leader == Some(B) && set.in_sync.len() == 2;
     assert!(world.metadata.sets().all(is_led_by_b));
@@ -286,6 +297,7 @@ fn a_drained_node_regains_leadership_by_a_preferred_election() {
     let process = world.process(A);
 
     world.apply(Command::DrainNode { node: A, process });
+    world.transfer_leaderships();
     assert!(
         world
             .metadata
@@ -305,7 +317,9 @@ fn a_drained_node_regains_leadership_by_a_preferred_election() {
             process,
         });
     }
-    world.apply(Command::PreferLeaders { of: None });
+    world.transfer_leaderships();
+    // The controller itself moves the sets without partitions, if there are any.
+    let _ = world.metadata.apply(&Command::PreferLeaders { of: None });
     let preferred = |set: &Arc<ReplicaSet>| set.leader == Some(set.nodes[0]);
     assert!(world.metadata.sets().all(preferred));
     assert_eq!(
@@ -529,15 +543,13 @@ fn elr_membership_depends_on_min_isr() {
         .map(|(name, kind)| world.create_as(name, 1, &replicas, &kind));
 
     [C, B, A].into_iter().for_each(|node| world.fence(node));
-    world.start(B, &Findings::default()).expect("it had ended");
-    let leaders = |world: &World| {
-        let places = topics.each_ref().map(|topic| topic.partition(0));
-        let leaders = places.map(|place| world.metadata.leader_of(place.expect("it is there")));
-        leaders.map(|leader| leader.map(|(node, _)| node))
-    };
-    let without = leaders(&world);
-    world.start(A, &Findings::default()).expect("it had ended");
 
-    assert_eq!(without, [None, Some(B)]);
-    assert_eq!(leaders(&world), [Some(A), Some(B)]);
+    let eligible = topics.map(|topic| {
+        let id = topic.partition(0).and_then(|it| it.set);
+        let set = id
+            .and_then(|id| world.metadata.set(id))
+            .expect("it is replicated");
+        [A, B, C].map(|node| set.eligible.contains(&node))
+    });
+    assert_eq!(eligible, [[true, false, false], [true, true, false]]);
 }

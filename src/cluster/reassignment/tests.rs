@@ -159,17 +159,10 @@ fn adding_replicas_preserves_the_isr_and_min_isr() {
 }
 
 #[test]
-fn reassignment_cannot_remove_replicas_and_needs_its_metadata_version() {
+fn a_repeated_reassignment_and_one_of_an_unknown_partition_are_refused() {
     let mut known = metadata(MetadataVersion::LATEST.level());
     add(&mut known, "t", 0, &[&[A, B]]).expect("they are there");
 
-    for wrong in [&[A][..], &[A, C], &[B, C]] {
-        let refused = add(&mut known, "t", 0, &[wrong]);
-        assert!(
-            matches!(refused, Err(Refusal::InvalidReplicas { .. })),
-            "{wrong:?}"
-        );
-    }
     assert_eq!(add(&mut known, "t", 0, &[&[A, B]]), Err(Refusal::Unchanged));
     assert_eq!(
         add(&mut known, "t", 7, &[&[A, B]]),

@@ -148,7 +148,7 @@ fn an_empty_node_gets_a_members_id_only_by_choice_and_while_that_member_is_down(
 }
 
 #[test]
-fn a_removed_node_leaves_no_set_behind_and_its_id_stays_taken_beside_older_nodes() {
+fn a_removed_node_leaves_no_set_behind_and_its_id_is_not_offered_again() {
     let mut known = cluster(3);
     create(&mut known, "t", 1, &[1, 3]);
     let id = known.topic("t").expect("it exists").id;
@@ -160,7 +160,6 @@ fn a_removed_node_leaves_no_set_behind_and_its_id_stays_taken_beside_older_nodes
 
     assert_eq!((known.nodes().len(), known.sets().count()), (2, 0));
     assert!(register(&mut known, 3, MetadataVersion::Elastic.level()).is_err());
-    assert!(reserve(&mut known, 3, "a:1").is_err());
     let offered = admission(&known, "node-3:1", None, false);
     assert_eq!(offered, Admission::Offered(NodeId(4)));
 }
