@@ -63,4 +63,5 @@ pub use plan::{Batching, Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
 pub use replay::Replay;
 pub use run::{Observer, Outcome, Tick, run};
+pub use thalweg_client::Connector;
 pub use window::WindowScope;
