@@ -3,6 +3,7 @@
 use crate::index::catalog::Segment;
 use crate::index::scan::SEGMENTS_PER_TURN;
 use crate::write::writer::Writer;
+use thalweg_base::is_planted;
 
 use super::cleaner::Cleaner;
 use super::phase::{LiveChange, Victims};
@@ -46,7 +47,8 @@ pub fn frees_enough(segment: &Segment, writer: &Writer) -> bool {
 /// be cleaned forever. So would one whose states fill the space that it frees.
 fn is_mostly_dead(segment: &Segment, writer: &Writer) -> bool {
     let whole = segment.file_bytes(writer.settings.segment_bytes);
-    2 * segment.live_bytes + split_bytes(segment, writer) < whole
+    let rewritten = segment.live_bytes * 3 / 2 + split_bytes(segment, writer);
+    segment.live_bytes < whole / 2 && (rewritten < whole || is_planted("states cost nothing"))
 }
 
 /// Returns an upper bound on the stream states that are staged when the segment's folded parts are

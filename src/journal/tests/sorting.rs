@@ -344,12 +344,9 @@ fn continuous_readers_do_not_hold_back_the_sorter() {
 }
 
 #[test]
-fn low_space_or_a_write_error_pauses_only_the_sorter_and_removes_its_file() {
+fn low_space_or_a_write_error_stops_no_entry_and_leaves_no_unfinished_sorted_file() {
     for is_full in [true, false] {
-        // The packed rows of smaller entries would free space, for which the sorter does not pause.
-        let mut world = World::new(2);
-        world.interleave(12, 60, 1_500);
-        world.restart_cold();
+        let mut world = scattered();
         (0..3).for_each(|_| world.tick());
         while world.journal.sorter.counts.written_bytes == 0 {
             world.step();
@@ -361,12 +358,11 @@ fn low_space_or_a_write_error_pauses_only_the_sorter_and_removes_its_file() {
         world.interleave(12, 60, 260);
 
         let files = world.disk.list().expect("a list");
-        assert!(
-            files[1..]
-                .iter()
-                .all(|it| it.length == world.settings.segment_bytes),
-            "{files:?}"
-        );
+        let is_short = |length: &ByteCount| *length != world.settings.segment_bytes;
+        let short = files[1..].iter().map(|it| it.length).filter(is_short);
+        // Files that free space are still written on a full disk.
+        assert_eq!(short.count(), world.sorted().len(), "{files:?}");
+        assert!(is_full || world.sorted().is_empty());
         world.disk.capacity = None;
         (0..2).for_each(|_| world.sort_all());
         assert!(world.sorted().len() >= 4);

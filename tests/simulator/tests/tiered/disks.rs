@@ -407,6 +407,28 @@ fn a_copy_that_leaves_many_small_sorted_files_does_not_keep_its_disk_above_the_m
 }
 
 #[test]
+fn the_cleaner_rests_when_the_states_would_fill_what_it_frees() {
+    let idle_bytes = || {
+        let mut scenario = Scenario::plain(&[]);
+        (scenario.partitions, scenario.value_bytes, scenario.sorts) = (48, 100, false);
+        (scenario.percent, scenario.filled) = (50, 63);
+        let mut run = Run::start(55, scenario);
+        run.set_mark();
+        run.write_load(SMALLEST.0 as usize / 2);
+        let [before, after] = [25, 5].map(|seconds| {
+            run.world.cluster.advance(Span::seconds(seconds));
+            run.world.metric("thalweg_journal_written_bytes_total")
+        });
+        println!("{} bytes are written while idle", after - before);
+        after - before
+    };
+
+    assert!(idle_bytes() < SMALLEST.0 / 20);
+    let _planted = plant("states cost nothing");
+    assert!(idle_bytes() > SMALLEST.0 / 4);
+}
+
+#[test]
 fn runs_at_the_marks_notice_planted_bugs() {
     fn run(events: &[Event], change: fn(&mut Scenario)) {
         let mut scenario = Scenario::plain(events);
