@@ -174,6 +174,10 @@ fn first_line(from: impl Read) -> io::Result<String> {
     let mut decoder = DecodeReaderBytesBuilder::new();
     let text = decoder.utf8_passthru(true).strip_bom(true).build(from);
     BufReader::new(text.take(2 * PASSWORD_BYTES_MAX as u64)).read_line(&mut line)?;
+    if line.contains('\0') {
+        let why = "it is UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8";
+        return Err(io::Error::other(why));
+    }
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -203,7 +207,9 @@ mod tests {
         ] {
             assert_eq!(first_line(file).expect("text"), "pä", "{file:?}");
         }
-        let refusal = first_line(&b"p\xe4\n"[..]).expect_err("Latin-1");
-        assert!(refusal.to_string().contains("UTF-8"), "{refusal}");
+        for file in [&b"p\xe4\n"[..], b"p\0q\0\n\0", b"\xff\xfe\0\0p\0\0\0"] {
+            let refusal = first_line(file).expect_err("Latin-1, UTF-16 without a mark, UTF-32");
+            assert!(refusal.to_string().contains("UTF-8"), "{refusal}");
+        }
     }
 }

@@ -99,7 +99,7 @@ fn a_wrong_protocol_for_the_port_is_reported_with_the_right_one() {
             let remedy = format!("set security.protocol={theirs},");
             assert_fails(&listed, CONFIG, &remedy);
             let is_explained =
-                matches!(&called, Err(ClientError::LoginFailed(why)) if why.contains(&remedy));
+                matches!(&called, Err(ClientError::Security(why)) if why.contains(&remedy));
             assert!(is_explained, "{ours} to {theirs}: {called:?}");
         }
     }

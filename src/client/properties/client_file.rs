@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::providers::Providers;
+use super::text::unicode_or_latin_1;
 use super::{ConfigFileError, entries_of_properties};
 use crate::ClientSecurity;
 use thalweg_access::Secret;
@@ -26,6 +27,7 @@ impl ClientProperties {
         // The parser's own messages quote the text, which may be a password.
         let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
         let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
+        unicode_or_latin_1(&bytes).map_err(|error| fail(error.message))?;
         let mut entries = entries_of_properties(&bytes).map_err(invalid)?;
         // As in Kafka, `${...}` is plain text unless the file declares providers.
         if entries.iter().any(|it| it.key == "config.providers") {

@@ -60,7 +60,7 @@ pub fn parse_byte_rate(text: &str) -> Result<u64, String> {
 /// Converts the value of a size, rate or time config to the plain number that brokers expect.
 ///
 /// # Errors
-/// The key is a size or a rate, and the value has an unknown unit.
+/// The key is a size, a rate or a time, and the value has units that cannot be read.
 pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
     if let Some(count) = duration::in_unit_of(key, value) {
         return Ok(count.to_string());
@@ -70,6 +70,10 @@ pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
     let is_rate = ends_with([".throttled.rate", ".bytes.per.second"]);
     let counts_bytes = is_rate || ends_with([".bytes", ".buffer.size"]) || key.contains(".bytes.");
     let begins = value.starts_with(|letter: char| letter.is_ascii_digit());
+    let has_time_unit = begins && value.ends_with(['s', 'm', 'h', 'd', 'w']);
+    if has_time_unit && duration::unit_of(&key).is_some() {
+        duration::parse_duration(value)?;
+    }
     // Some sizes are fractional. Other invalid numbers are reported by the key's range check.
     if !counts_bytes || !begins || value.parse::<f64>().is_ok() {
         return Ok(value.to_owned());
@@ -151,6 +155,12 @@ mod tests {
         check("empty=", "empty", "");
         let rate = "log.cleaner.io.max.bytes.per.second";
         check(&format!("{rate}=1.5e6"), rate, "1.5e6");
+        for wrong in ["retention.ms=1.5d", "retention.ms=30m1h"] {
+            assert!(
+                parse_setting(wrong).is_err_and(|it| it.contains("1h30m")),
+                "{wrong}"
+            );
+        }
         for wrong in ["=5", " =5", "retention.ms", "retention.bytes=1Gb"] {
             assert!(parse_setting(wrong).is_err(), "{wrong}");
         }

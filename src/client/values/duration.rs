@@ -35,15 +35,19 @@ fn milliseconds(text: &str) -> Option<u64> {
 /// Converts a duration to the unit in the config key's suffix. Returns `None` if the key has no
 /// time unit, or the value is not a duration or not a whole multiple of that unit.
 pub fn in_unit_of(key: &str, value: &str) -> Option<u64> {
-    let unit = match key.rsplit(['.', '-']).next()? {
-        "ms" => 1,
-        "seconds" => SECOND,
-        "minutes" => MINUTE,
-        "hours" => HOUR,
-        _ => return None,
-    };
-    let total = milliseconds(value)?;
+    let (unit, total) = (unit_of(key)?, milliseconds(value)?);
     total.is_multiple_of(unit).then_some(total / unit)
+}
+
+/// Returns the milliseconds of the unit in which `key` counts, if it is a time.
+pub(super) fn unit_of(key: &str) -> Option<u64> {
+    match key.rsplit(['.', '-']).next()? {
+        "ms" => Some(1),
+        "seconds" => Some(SECOND),
+        "minutes" => Some(MINUTE),
+        "hours" => Some(HOUR),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
