@@ -28,10 +28,10 @@ class KeptNode(SingleNode):
 
 def fill(nodes, count):
     """Writes batches of one record, which make the open segments worth sorting."""
-    nodes.run("topic", "create", "filler", "--partitions", PARTITIONS)
+    nodes.run("topic", "create", "scattered", "--partitions", PARTITIONS)
     producer = Producer({"bootstrap.servers": nodes.servers, "batch.num.messages": 1})
     for number in range(count):
-        producer.produce("filler", b"x" * 1000, partition=number % PARTITIONS)
+        producer.produce("scattered", b"x" * 1000, partition=number % PARTITIONS)
     assert producer.flush(TIMEOUT_S) == 0
 
 

@@ -18,6 +18,9 @@ const SEALED_MIN: usize = 2;
 /// Under pressure, a segment is cleaned when its dead bytes exceed 1/3 of its live ones.
 const PRESSURE_DEAD_SHARE: u64 = 3;
 
+/// States below 1/16 of a segment do not count against its cleaning.
+const NEGLIGIBLE_STATE_SHARE: u64 = 16;
+
 /// A change of the retained bytes by less than 1/1024 of a segment is ignored.
 const CHANGE_SHARE: u64 = 1024;
 
@@ -47,8 +50,10 @@ pub fn frees_enough(segment: &Segment, writer: &Writer) -> bool {
 /// be cleaned forever. So would one whose states fill the space that it frees.
 fn is_mostly_dead(segment: &Segment, writer: &Writer) -> bool {
     let whole = segment.file_bytes(writer.settings.segment_bytes);
-    let rewritten = segment.live_bytes * 3 / 2 + split_bytes(segment, writer);
-    segment.live_bytes < whole / 2 && (rewritten < whole || is_planted("states cost nothing"))
+    let states = split_bytes(segment, writer);
+    let is_negligible =
+        states < whole / NEGLIGIBLE_STATE_SHARE || is_planted("states cost nothing");
+    2 * segment.live_bytes + if is_negligible { 0 } else { states } < whole
 }
 
 /// Returns an upper bound on the stream states that are staged when the segment's folded parts are

@@ -349,12 +349,8 @@ impl Harness {
                 file
             }
             DiskOp::Write { file, ref data, .. } if data.starts_with(b"TWO") => {
-                let is_packed = data[3] == b'2';
-                self.disk.tally.hit(if is_packed {
-                    "packed file"
-                } else {
-                    "plain file"
-                });
+                assert_eq!(data[3], b'2', "only packed rows are written");
+                self.disk.tally.hit("packed file");
                 file
             }
             DiskOp::Write { file, .. }

@@ -82,7 +82,6 @@ fn a_power_cut_at_any_operation_of_the_sorter_loses_nothing() {
         "repaired",
         "rewritten",
         "packed file",
-        "plain file",
     ] {
         assert!(tally.count(kind) > 0, "{kind} never happened");
     }

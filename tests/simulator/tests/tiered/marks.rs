@@ -111,12 +111,11 @@ impl Scenario {
         };
         let (partitions, value_bytes) = [(48, 100), (48, 2_000), (12, 8_000), (4, 20_000)][pick(4)];
         let sorts = pick(4) > 0;
-        // The cleaner stages the states of folded streams again. Those of 48 would fill a third of
-        // these small segments, which takes 25,000 partitions on one shard in production.
-        let partitions = if sorts {
-            partitions
-        } else {
-            partitions.min(16)
+        // The manual requires sorting for states above 1/16 of a segment. Many partitions, or the
+        // many parts of small batches, exceed that by far in these small segments.
+        let (partitions, value_bytes) = match sorts {
+            true => (partitions, value_bytes),
+            false => (partitions.min(16), value_bytes.max(2_000)),
         };
         let others = [MOVED, SPARED]
             .into_iter()

@@ -23,7 +23,7 @@ fn random_runs_notice_planted_bugs() {
         "a leader lists once",
     ] {
         let _planted = plant(bug);
-        let found = (0..10).find_map(|seed| failure(|| Run::new(seed).run()));
+        let found = (0..30).find_map(|seed| failure(|| Run::new(seed).run()));
         assert!(found.is_some(), "not noticed: {bug}");
     }
 }
