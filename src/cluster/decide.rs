@@ -206,7 +206,7 @@ impl Metadata {
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
             Command::SetDiskCutoff { node, cutoff } => self.decide_disk_cutoff(*node, *cutoff),
-            Command::Tier(command) => self.decide_tier(*command),
+            Command::Tier(command) => self.decide_tier(command),
             Command::SwitchShard(switch) => self.switch_shard(switch),
             Command::Balance(command) => self.decide_balance(*command),
             Command::AddReplicas {

@@ -17,7 +17,7 @@ use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use super::roster::RosterChange;
 use super::snapshot::Part;
-use super::tiers::TierCommand;
+use super::tiers::{LoadedPartitions, TierCommand};
 use super::topic::{Run, Topic};
 use thalweg_access::AccessChange;
 use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -44,6 +44,9 @@ pub(super) struct ChangeRecord {
     /// The term of a `ControllerEpoch`. Earlier releases ignore it, and read `QuorumMoved`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
+    /// A `TierCommand::NoteLoaded`. Release 0.5.0 ignores it, and reads the present identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loaded: Option<LoadedPartitions>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -152,6 +155,10 @@ pub(super) fn encode_change(change: &Change) -> Vec<u8> {
             ChangeKind::ControllerEpoch { term } => Some(term),
             _ => None,
         },
+        loaded: match &change.kind {
+            ChangeKind::Tier(TierCommand::NoteLoaded(loaded)) => Some(loaded.clone()),
+            _ => None,
+        },
     };
     let mut out = vec![KIND_CHANGE, FORMAT];
     write_json(&record, &mut out);
@@ -219,7 +226,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
         },
         KindRecord::Access(change) => ChangeKind::Access(change),
         KindRecord::DiskCutoff(node, cutoff) => ChangeKind::DiskCutoff { node, cutoff },
-        KindRecord::Tier(command) => ChangeKind::Tier(command),
+        KindRecord::Tier(it) => ChangeKind::Tier(record.loaded.map_or(it, TierCommand::NoteLoaded)),
     };
     let version = record.version;
     Ok(Change { version, kind })
@@ -266,7 +273,10 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         ChangeKind::ControllerEpoch { .. } | ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),
         ChangeKind::DiskCutoff { node, cutoff } => KindRecord::DiskCutoff(*node, *cutoff),
-        ChangeKind::Tier(command) => KindRecord::Tier(*command),
+        ChangeKind::Tier(TierCommand::NoteLoaded(loaded)) => {
+            KindRecord::Tier(TierCommand::SetIdentity(loaded.identity))
+        }
+        ChangeKind::Tier(command) => KindRecord::Tier(command.clone()),
     }
 }
 

@@ -94,7 +94,7 @@ pub use quorum_log::{QuorumLog, QuorumMessage, enrolled_level};
 pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub use tiers::{TierCommand, Tiers, enables_tiering};
+pub use tiers::{LoadedPartitions, TierCommand, Tiers, enables_tiering};
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;
 

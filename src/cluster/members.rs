@@ -385,10 +385,9 @@ pub(super) struct Members {
     /// The time at which each fenced node was fenced. Older logs do not record it.
     pub fenced_at: BTreeMap<NodeId, WallMs>,
     pub roster: Arc<Roster>,
-    /// Whether a node has run a release before `MetadataVersion::Elastic`, and the roster has not
-    /// changed since. The balancer then waits for an operator, who has placed the
-    /// replicas without it.
-    pub may_downgrade: bool,
+    /// Whether an operator has placed the replicas, because a node has run a release without the
+    /// balancer. The balancer then waits until it is turned on, or the roster changes.
+    pub predates_balancer: bool,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.
     pub lost: BTreeSet<ShardId>,

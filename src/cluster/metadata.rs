@@ -126,7 +126,7 @@ impl Metadata {
             ChangeKind::Roster(change) => {
                 self.apply_sets(&change.sets);
                 self.apply_roster(&change.roster);
-                self.members.may_downgrade = self.has_older_node();
+                self.members.predates_balancer = self.has_older_node();
             }
             ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
@@ -151,7 +151,7 @@ impl Metadata {
             ChangeKind::RetentionClock { at } => self.retention_clock = Some(*at),
             ChangeKind::Access(change) => self.access.apply(change),
             ChangeKind::DiskCutoff { node, cutoff } => self.apply_disk_cutoff(*node, *cutoff),
-            ChangeKind::Tier(command) => self.apply_tier(*command),
+            ChangeKind::Tier(command) => self.apply_tier(command),
             ChangeKind::ControllerEpoch { term } => {
                 self.history.begin_epoch(due, &self.cluster_id, *term);
             }
@@ -162,7 +162,7 @@ impl Metadata {
     pub(super) fn apply_membership(&mut self, membership: &Membership) {
         self.note_lost_journals(membership);
         if let Some((node, facts)) = &membership.node {
-            self.members.may_downgrade |= !facts.supports(MetadataVersion::Elastic);
+            self.members.predates_balancer |= !facts.supports(MetadataVersion::Elastic);
             let facts = Arc::new(facts.clone());
             self.members.facts.insert(*node, facts);
             match membership.gone_at {

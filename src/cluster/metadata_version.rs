@@ -6,7 +6,7 @@
 //!
 //! | version | stored state below it | checked by |
 //! |---|---|---|
-//! | `Elastic` | no operator has agreed to automatic moves | `Members::may_downgrade` |
+//! | `Elastic` | no operator has agreed to automatic moves | `Members::predates_balancer` |
 //! | `Elastic` | registrations have no rack | `voting` |
 //! | `FaultModel` | registrations do not list their remembered defaults | `cleanup_defaults` |
 //! | `FaultModel` | replica sets do not record crashes, so a restart is unclean | `members` |
@@ -44,7 +44,8 @@ pub enum MetadataVersion {
     FaultModel = 15,
     /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
     Tiering = 16,
-    /// Followers that request log start offsets from their leaders when their disks need space.
+    /// Followers that request log start offsets from their leaders when their disks need space, and
+    /// tiered partitions whose first load is noted.
     SpaceRequests = 17,
 }
 
@@ -74,6 +75,11 @@ impl Metadata {
     /// Returns whether all nodes support `version`. False if none is registered.
     pub fn supports(&self, version: MetadataVersion) -> bool {
         self.metadata_version() >= version.level()
+    }
+
+    /// Returns whether a registered node lacks `version`. A standalone node has no registration.
+    pub fn has_node_below(&self, version: MetadataVersion) -> bool {
+        self.registrations().any(|it| !it.supports(version))
     }
 }
 

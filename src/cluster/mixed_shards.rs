@@ -141,7 +141,7 @@ impl Metadata {
     /// the balancer waits for its operator, as the balancer does.
     pub fn may_mix_shards(&self) -> bool {
         let switch = self.broker_overrides(BrokerScope::Cluster).get(ENABLE_KEY);
-        !self.members.may_downgrade || switch.is_some_and(|it| it == "true")
+        !self.members.predates_balancer || switch.is_some_and(|it| it == "true")
     }
 
     /// Returns true if a node can get a new replica of a partition that is on `shard` elsewhere.

@@ -63,7 +63,7 @@ struct HeadRecord {
     members: Vec<Membership>,
     #[serde(default, skip_serializing_if = "Roster::is_empty")]
     roster: Roster,
-    /// `Members::may_downgrade`, unless the registrations imply it.
+    /// `Members::predates_balancer`, unless the registrations imply it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_downgrade: bool,
     /// `Members::lost_journals`.
@@ -126,7 +126,7 @@ impl Writer {
             founder: metadata.founder.filter(|_| metadata.nodes.len() > 1),
             members: metadata.members.as_memberships(),
             roster: metadata.roster().clone(),
-            may_downgrade: metadata.members.may_downgrade && !metadata.has_older_node(),
+            may_downgrade: metadata.members.predates_balancer && !metadata.has_older_node(),
             lost_journals: Vec::from_iter(metadata.members.lost_journals.clone()),
             next_set: metadata.next_set,
             shard_switches: metadata.shard_switches,
@@ -270,7 +270,7 @@ impl<'a> Part<'a> {
                     metadata.apply_membership(membership);
                 }
                 metadata.apply_roster(&head.roster);
-                metadata.members.may_downgrade |= head.may_downgrade;
+                metadata.members.predates_balancer |= head.may_downgrade;
                 metadata.members.lost_journals = head.lost_journals.into_iter().collect();
                 metadata.elections = (head.elections_ms.into_iter())
                     .map(|(epoch, began)| (LeaderEpoch(epoch), WallMs(began)))

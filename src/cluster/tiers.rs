@@ -1,7 +1,7 @@
 //! The metadata of tiered storage: which topics are tiered, the name by which nodes recognise the
-//! bucket, and the prefixes that are to be deleted.
+//! bucket, the prefixes that are to be deleted, and the partitions whose start the bucket has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,15 +23,31 @@ pub struct Tiers {
     pub identity: Option<TierId>,
     /// The prefixes of topics that are deleted or no longer tiered. No other prefix is deleted.
     pub tombstones: BTreeSet<TierId>,
+    /// For each topic that was tiered after its creation, the partitions that a leader has loaded.
+    /// The bucket has had their log start since, so an empty listing is a wrong one. Release 0.5.0
+    /// ignores this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    loaded: BTreeMap<TierId, BTreeSet<u32>>,
+}
+
+/// Partitions of a tiered topic that their leaders have loaded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadedPartitions {
+    /// The present `Tiers::identity`.
+    pub identity: TierId,
+    pub id: TierId,
+    pub partitions: Vec<u32>,
 }
 
 /// A change of `Tiers` that a broker proposes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TierCommand {
     /// Names the identity object, which the proposer has stored.
     SetIdentity(TierId),
     /// Removes the tombstone of a prefix that the proposer has emptied.
     RemoveTombstone(TierId),
+    /// Needs `MetadataVersion::SpaceRequests`.
+    NoteLoaded(LoadedPartitions),
 }
 
 impl Tiers {
@@ -66,21 +82,38 @@ impl Metadata {
         self.topic(self.tiered_topics.get(&id)?)
     }
 
-    pub(super) fn decide_tier(&self, command: TierCommand) -> Result<ChangeKind, Refusal> {
+    /// Returns whether every deletion in the partition has left a marker in the bucket. If not, an
+    /// empty listing may mean that the records were deleted before the topic was tiered.
+    pub fn is_start_in_bucket(&self, id: TierId, partition: u32) -> bool {
+        // A topic that is created as a tiered one has its topic id as its tier id.
+        let topic = self.tiered_topic(id);
+        topic.is_some_and(|it| TierId::from_bytes(it.id.into_bytes()) == id)
+            || (self.tiers.loaded.get(&id)).is_some_and(|it| it.contains(&partition))
+    }
+
+    pub(super) fn decide_tier(&self, command: &TierCommand) -> Result<ChangeKind, Refusal> {
         let has_effect = match command {
             TierCommand::SetIdentity(_) => {
                 self.tiers.identity.is_none() && self.has_tiered_topics()
             }
-            TierCommand::RemoveTombstone(id) => self.tiers.tombstones.contains(&id),
+            TierCommand::RemoveTombstone(id) => self.tiers.tombstones.contains(id),
+            // It may be repeated, because a node that has run 0.5.0 meanwhile may have dropped it.
+            TierCommand::NoteLoaded(it) => {
+                self.tiers.identity == Some(it.identity) && self.tiered_topics.contains_key(&it.id)
+            }
         };
-        (has_effect.then_some(ChangeKind::Tier(command))).ok_or(Refusal::Unchanged)
+        (has_effect.then(|| ChangeKind::Tier(command.clone()))).ok_or(Refusal::Unchanged)
     }
 
-    pub(super) fn apply_tier(&mut self, command: TierCommand) {
+    pub(super) fn apply_tier(&mut self, command: &TierCommand) {
         match command {
-            TierCommand::SetIdentity(name) => self.tiers.identity = Some(name),
+            TierCommand::SetIdentity(name) => self.tiers.identity = Some(*name),
+            TierCommand::NoteLoaded(it) => {
+                let loaded = self.tiers.loaded.entry(it.id).or_default();
+                loaded.extend(&it.partitions);
+            }
             TierCommand::RemoveTombstone(id) => {
-                self.tiers.tombstones.remove(&id);
+                self.tiers.tombstones.remove(id);
                 if self.tiers.tombstones.is_empty() && !self.has_tiered_topics() {
                     self.tiers.identity = None;
                 }
@@ -93,6 +126,7 @@ impl Metadata {
         let id_of = |topic: Option<&Topic>| topic?.config.tier.id;
         if let Some(former) = id_of(before).filter(|it| Some(*it) != id_of(after)) {
             self.tiered_topics.remove(&former);
+            self.tiers.loaded.remove(&former);
             if self.tiers.identity.is_some() {
                 self.tiers.tombstones.insert(former);
             }
@@ -215,6 +249,30 @@ mod tests {
         assert_eq!(topic.overrides[POLICY], "delete");
         assert!(alter(&mut world, 2, &[ENABLE, (POLICY, "compact,delete")]).is_err());
         assert!(alter(&mut world, 2, &[DELETE]).is_err());
+    }
+
+    #[test]
+    fn a_loaded_partition_is_stored_so_that_the_last_release_reads_no_change() {
+        let mut world = world();
+        alter(&mut world, 1, &[ENABLE, DELETE]).expect("it may be tiered");
+        let identity = Command::Tier(TierCommand::SetIdentity(id(9)));
+        apply(&mut world, &identity).expect("it is the first");
+        assert!(!world.metadata.is_start_in_bucket(id(1), 0));
+        let command = Command::Tier(TierCommand::NoteLoaded(LoadedPartitions {
+            identity: id(9),
+            id: id(1),
+            partitions: vec![0],
+        }));
+
+        let stored = encode_change(&world.metadata.decide(&command).expect("it is tiered"));
+        apply(&mut world, &command).expect("it is tiered");
+
+        let json: serde_json::Value = serde_json::from_slice(&stored[2..]).expect("it is JSON");
+        assert_eq!(json["change"]["tier"]["SetIdentity"], id(9).to_string());
+        let is_known = [0, 1].map(|it| world.metadata.is_start_in_bucket(id(1), it));
+        assert_eq!(is_known, [true, false]);
+        alter(&mut world, 1, &[(DELETE_ON_DISABLE, "true")]).expect("it may be disabled");
+        assert!(world.metadata.tiers.loaded.is_empty());
     }
 
     #[test]

@@ -5,9 +5,10 @@
 //! gets a higher rank.
 //!
 //! Rule 6: a listing proves only what it shows. One that leaves a doubt is repeated until none is
-//! left, and each adds to the objects that the leader knows.
+//! left, and each adds to the objects that the leader knows. Only the first listing of a topic that
+//! was tiered after its creation may be empty: no record moves before the metadata has noted it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::identity::Verdict;
@@ -18,7 +19,7 @@ use super::store::{Kind, Purpose, Response, unexpected_output};
 use super::tiering::{Context, Tiering, state_of};
 use super::writes::Write;
 use thalweg_base::{Ticks, is_planted};
-use thalweg_cluster::Metadata;
+use thalweg_cluster::{LoadedPartitions, Metadata, MetadataVersion, TierCommand};
 use thalweg_journal::StreamId;
 use thalweg_log::{Leadership, Offset, Partitions, TierId};
 use thalweg_runtime::store::{StoreError, StoreOp, StoreOutput};
@@ -58,6 +59,8 @@ pub(super) struct Loads {
     /// Those whose last attempt has failed.
     retried: Queue,
     listed: Queue,
+    /// Loaded partitions that the metadata is yet to note, by their topics.
+    unnoted: BTreeMap<TierId, Vec<u32>>,
 }
 
 type Queue = VecDeque<(Leadership, Ticks)>;
@@ -67,14 +70,33 @@ type Queue = VecDeque<(Leadership, Ticks)>;
 pub(super) struct Place {
     pub topic: Arc<str>,
     pub partition: u32,
-    /// Whether the topic was created with this tier id, so that no record was deleted without a
-    /// marker.
-    pub was_always_tiered: bool,
+    /// See `Metadata::is_start_in_bucket`.
+    pub is_start_in_bucket: bool,
 }
 
 impl Loads {
     pub fn awaits_confirmation(&self) -> bool {
         !self.listed.is_empty()
+    }
+
+    /// Requests that the metadata notes a loaded partition, if its moves wait for that.
+    pub fn note(&mut self, id: TierId, loaded: &Loaded, metadata: &Metadata) {
+        if awaits_note(metadata, id, loaded) {
+            self.unnoted.entry(id).or_default().push(loaded.partition);
+        }
+    }
+
+    /// Returns the commands for the calls of `note`.
+    pub fn take_notes(&mut self, metadata: &Metadata) -> impl Iterator<Item = TierCommand> {
+        let identity = metadata.tiers().identity;
+        let unnoted = std::mem::take(&mut self.unnoted).into_iter();
+        unnoted.filter_map(move |(id, partitions)| {
+            Some(TierCommand::NoteLoaded(LoadedPartitions {
+                identity: identity?,
+                id,
+                partitions,
+            }))
+        })
     }
 }
 
@@ -252,7 +274,7 @@ impl Tiering {
         // Without a marker, the records that were deleted before the topic was tiered would count
         // as missing.
         let place = &listing.place;
-        let may_infer = !place.was_always_tiered || is_planted("every empty listing is believed");
+        let may_infer = !place.is_start_in_bucket || is_planted("every empty listing is believed");
         let is_new = listing.is_empty && self.partitions[&stream].loaded.is_none();
         if is_new && may_infer && !self.settings.is_read_only && !is_planted("no first marker") {
             let marker = StartMarker {
@@ -312,21 +334,23 @@ impl Tiering {
     }
 }
 
-/// Returns whether the topic was created with the tier id `id`, which then is its topic id.
-pub(super) fn was_always_tiered(metadata: &Metadata, id: TierId) -> bool {
-    let topic = metadata.tiered_topic(id);
-    topic.is_some_and(|it| TierId::from_bytes(it.id.into_bytes()) == id)
+/// Returns whether the partition's records stay local until the metadata has noted its load. A
+/// later leader would otherwise take an empty listing for its first one.
+pub(super) fn awaits_note(metadata: &Metadata, id: TierId, loaded: &Loaded) -> bool {
+    let is_mixed = metadata.has_node_below(MetadataVersion::SpaceRequests);
+    !is_mixed && !metadata.is_start_in_bucket(id, loaded.partition)
 }
 
-fn find_partition(metadata: &Metadata, leadership: Leadership) -> Option<Place> {
+pub(super) fn find_partition(metadata: &Metadata, leadership: Leadership) -> Option<Place> {
     let (topic, stream) = (metadata.tiered_topic(leadership.id)?, leadership.stream);
     let mut first = 0;
     for streams in topic.stream_ranges() {
         if streams.contains(&stream) {
+            let partition = first + (stream.0 - streams.start.0) as u32;
             return Some(Place {
                 topic: topic.name.clone(),
-                partition: first + (stream.0 - streams.start.0) as u32,
-                was_always_tiered: was_always_tiered(metadata, leadership.id),
+                partition,
+                is_start_in_bucket: metadata.is_start_in_bucket(leadership.id, partition),
             });
         }
         first += (streams.end.0 - streams.start.0) as u32;

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::builder::ObjectBuilder;
+use super::load::awaits_note;
 use super::retention::local_bytes_in;
 use super::tiering::{Context, RemotePartition, Tiering, state_of};
 use super::uploads::Uploads;
@@ -122,6 +123,11 @@ impl Tiering {
             };
             if !partition.may_write() || self.moves.uploads.has_failed(leadership) {
                 self.request_load(leadership.stream, false, context.now);
+                continue;
+            }
+            // The next retention check queues it again.
+            let loaded = partition.loaded();
+            if loaded.is_some_and(|it| awaits_note(context.metadata, leadership.id, it)) {
                 continue;
             }
             let failures = partition.failed_uploads;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::load::was_always_tiered;
+use super::load::find_partition;
 use super::loaded::Loaded;
 use super::tiering::{Context, Tiering};
 use thalweg_base::{Span, Ticks};
@@ -114,6 +114,7 @@ impl Tiering {
         self.tick_downloads(context.log, context.now);
         self.tick_tombstones(context);
         self.output.commands.extend(self.identity.pending_command());
+        (self.output.commands).extend(self.loads.take_notes(context.metadata));
         // A shard without tiered partitions is spared the further turn.
         if !self.partitions.is_empty() || self.settings.probes_store || self.charged_bytes > 0 {
             self.wake();
@@ -152,11 +153,15 @@ impl Tiering {
             let has_remote = partition.local_start > Offset(0);
             totals.status.unloaded_partitions += u64::from(has_remote);
             // The earlier the first marker is stored, the fewer copies of the bucket lack it.
-            if has_remote || !was_always_tiered(context.metadata, partition.leadership.id) {
+            let place = || find_partition(context.metadata, partition.leadership);
+            if has_remote || place().is_some_and(|it| !it.is_start_in_bucket) {
                 self.request_load(stream, false, context.now);
             }
             return;
         };
+        if !self.settings.is_read_only {
+            (self.loads).note(partition.leadership.id, loaded, context.metadata);
+        }
         let unreadable = loaded.unreadable.values().filter(|it| it.is_certain);
         totals.status.missing_ranges += (loaded.uncovered + unreadable.count()) as u64;
         totals.status.remote_bytes += loaded.index.bytes();

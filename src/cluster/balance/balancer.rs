@@ -276,7 +276,7 @@ impl Balancer {
             Some(Hold::Off)
         } else if self.is_running {
             None
-        } else if context.metadata.members.may_downgrade && is_enabled.is_none() {
+        } else if context.metadata.members.predates_balancer && is_enabled.is_none() {
             Some(Hold::Upgraded)
         } else {
             let seconds_left = left.div_ceil(Span::seconds(1).0);
@@ -426,7 +426,7 @@ fn is_under_replicated(set: &ReplicaSet) -> bool {
 fn is_prompt(metadata: &Metadata) -> bool {
     let mut topics = metadata.topics().filter(|topic| !topic.is_internal());
     let is_alone = topics.any(|topic| topic.runs.iter().any(|run| run.sets.is_empty()));
-    metadata.partition_count() > 0 && !is_alone && !metadata.members.may_downgrade
+    metadata.partition_count() > 0 && !is_alone && !metadata.members.predates_balancer
 }
 
 fn report_of<'a>(

@@ -163,7 +163,7 @@ impl DeadNodes {
         let is_dead = metadata.roster().dead.contains(&node);
         let hold = match settings.is_enabled {
             Some(false) => Some(Hold::Off),
-            None if metadata.members.may_downgrade => Some(Hold::Upgraded),
+            None if metadata.members.predates_balancer => Some(Hold::Upgraded),
             _ => None,
         };
         let left = settings.dead_node_delay.0.saturating_sub(down.waited.0);

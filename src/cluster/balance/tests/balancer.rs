@@ -438,7 +438,7 @@ fn an_upgraded_cluster_stores_nothing_new_until_an_operator_agrees() {
 
     it.settings.is_enabled = Some(true);
     assert!(it.run(10) > 0);
-    assert!(!it.world.metadata.members.may_downgrade);
+    assert!(!it.world.metadata.members.predates_balancer);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, TIERED, TOPIC, World, delete_records_of};
 use thalweg_base::Span;
 use thalweg_runtime::sim::Bucket;
+use thalweg_tier::Object;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::abandon::{Abandon, Abandoned};
 
@@ -45,14 +46,53 @@ fn absent_objects_are_reported_and_return_without_a_restart() {
     a_bucket_that_lacks_a_partition();
 }
 
-/// The topic is tiered after its creation, so an empty listing is what a new partition has.
-pub fn a_start_that_is_inferred_wrongly() {
-    let mut world = World::start(41, 1);
+/// Returns a world whose topic was tiered after its creation, and after the deletion of `deleted`
+/// of its 100 records.
+fn tiered_later(seed: u64, nodes: usize, deleted: i64) -> World {
+    let mut world = World::start(seed, nodes);
     world.create(TOPIC, 1, &TIERED[1..]);
     world.write(FIRST, 100);
+    world.delete_records(FIRST, deleted);
     world.alter(TOPIC, &TIERED);
     world.until_moved(FIRST);
+    world
+}
+
+#[test]
+fn an_empty_listing_hides_nothing_of_a_topic_that_was_tiered_after_its_creation() {
+    for (nodes, deleted) in [(1, 0), (1, 30), (3, 0), (3, 30)] {
+        let mut world = tiered_later(50, nodes, deleted);
+        world.hide(|_| true);
+
+        world.restart();
+
+        assert!(
+            world.offset(FIRST, EARLIEST) <= deleted,
+            "records are hidden"
+        );
+        assert_eq!(world.fetch(FIRST, 50).error_code, CORRUPT);
+        world.until("it is reported", |it| it.reports("remote_missing"));
+        world.reveal();
+        world.until("it is not reported", |it| !it.reports("remote_missing"));
+        assert_eq!(world.offset(FIRST, EARLIEST), deleted);
+        assert_eq!(world.read(FIRST, deleted).len() as i64, 100 - deleted);
+    }
+}
+
+/// Release 0.5.0 has stored a marker at the local start after any empty listing.
+pub fn a_start_that_is_inferred_wrongly() {
+    let mut world = tiered_later(41, 1, 0);
+    let first_marker = |(key, object)| match object {
+        Object::Marker(marker) => Some((key, marker)),
+        _ => None,
+    };
+    let first = world.objects(FIRST).into_iter().find_map(first_marker);
+    let (key, mut marker): (String, _) = first.expect("the first load stores a marker");
+    let body = world.bucket.objects()[&key].clone();
     world.hide(|_| true);
+    marker.end.0 = 100;
+    let key = Object::Marker(marker).key(key.rsplit_once('/').expect("it has a prefix").0);
+    world.bucket.objects().insert(key, body);
     world.restart();
     assert_eq!(world.offset(FIRST, EARLIEST), 100);
 
@@ -76,17 +116,17 @@ fn listings_that_are_always_empty_count_as_an_outage() {
     let mut world = World::start(42, 1);
     world.create(TOPIC, 1, &TIERED[1..]);
     world.write(FIRST, 50);
-    world.alter(TOPIC, &TIERED);
-    world.until_moved(FIRST);
+    world.delete_records(FIRST, 10);
     world.set_all_store_faults(|it| it.page_objects = 0);
 
-    world.restart();
+    world.alter(TOPIC, &TIERED);
 
     world.until("it is reported", |it| it.reports("remote_store"));
     assert_eq!(world.fetch(FIRST, 50).log_start_offset, -1);
     world.set_all_store_faults(|_| {});
-    assert_eq!(world.offset(FIRST, EARLIEST), 0);
-    assert_eq!(world.read(FIRST, 0).len(), 50);
+    world.until_moved(FIRST);
+    assert_eq!(world.offset(FIRST, EARLIEST), 10);
+    assert_eq!(world.read(FIRST, 10).len(), 40);
 }
 
 #[test]

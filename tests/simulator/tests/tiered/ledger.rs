@@ -39,8 +39,6 @@ pub struct Ledger {
     /// Whether the topic is being tiered beside faults. Two failovers may then make deleted offsets
     /// count as missing until the next DeleteRecords, as the manual says.
     pub is_being_tiered: bool,
-    /// Whether the topic is tiered after its creation, so that a leader may infer its log start.
-    pub may_infer_start: bool,
     /// Whether the store has lied since the last whole read. Offsets may then count as missing.
     pub has_met_lies: bool,
     /// The offset below which the history that a restore has abandoned may have deleted records.
@@ -56,7 +54,6 @@ impl Ledger {
             requested_start: 0,
             acked_start: 0,
             is_being_tiered: false,
-            may_infer_start: false,
             has_met_lies: false,
             abandoned_start: 0,
         }
@@ -104,9 +101,6 @@ impl Ledger {
 
     /// Returns the highest offset at which the log may start now.
     pub fn start_max(&self, now_ms: i64) -> i64 {
-        if self.may_infer_start && self.has_met_lies {
-            return i64::MAX;
-        }
         let retained = match self.retention {
             Retention::Unlimited => 0,
             Retention::Ms(ms) | Retention::Disk(ms) => {

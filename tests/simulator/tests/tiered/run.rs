@@ -68,7 +68,6 @@ impl Run {
         run.store_lies = !run.random.one_in(3);
         for clients in &mut run.clients[..PARTITIONS as usize] {
             clients.ledger.is_being_tiered = awaits_tiering;
-            clients.ledger.may_infer_start = awaits_tiering;
         }
         run
     }
