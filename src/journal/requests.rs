@@ -50,7 +50,7 @@ pub struct ScrubSettings {
 /// Whether and when sealed segments are replaced by files that are sorted by stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortSettings {
-    /// The first sorted file raises the journal's format to version 3.
+    /// The first sorted file raises the journal's format to version 4.
     pub is_enabled: bool,
     /// How long a segment's live bytes must be steady before it is sorted. A segment whose dead
     /// bytes are to be reclaimed waits for at most 10 s.

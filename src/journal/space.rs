@@ -90,6 +90,11 @@ impl Journal {
         self.sorter.survey(settings, exempt, &mut self.writer);
     }
 
+    /// Returns true if sorting would not raise the journal's format.
+    pub fn has_format_of_sorting(&self) -> bool {
+        self.writer.superblock.allows_packed_files()
+    }
+
     /// Returns what the journal's files are used for. Takes constant time.
     pub fn disk_usage(&self) -> DiskUsage {
         let (writer, files) = (&self.writer, &self.writer.files);

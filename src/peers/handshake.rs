@@ -13,9 +13,9 @@ use crate::hello::{Greetings, HandshakeError};
 use crate::hello::{
     Hello, Purpose, invalid_hello_reason, is_proven, level_after_purpose, prove, split_response,
 };
+use crate::older_nodes::older_node_refusal;
 use crate::{Context, LinkEvent, Peers, WARNING_INTERVAL};
 use thalweg_base::{NodeId, ShardId, Ticks};
-use thalweg_cluster::OLDEST_PEER;
 use thalweg_runtime::ConnectionId;
 
 impl Peers {
@@ -242,13 +242,7 @@ impl Peers {
     pub(crate) fn refuse_older(&mut self, node: NodeId, now: Ticks) {
         self.older.refused.get_or_insert(node);
         if self.shard == ShardId::ZERO && self.may_warn(node, now) {
-            thalweg_base::error!(
-                "node {} is refused: as far as this node knows, it runs a release before {oldest}, \
-                 which cannot run beside this one. Upgrade every node to {oldest} first, or stop \
-                 all nodes of older releases and then start each with this one",
-                node.0,
-                oldest = OLDEST_PEER.name,
-            );
+            thalweg_base::error!("{}", older_node_refusal(node));
         }
     }
 
@@ -398,6 +392,7 @@ mod tests {
     use crate::{ClusterConfig, Peer};
     use thalweg_access::SecureRandom;
     use thalweg_base::random::Random;
+    use thalweg_cluster::OLDEST_PEER;
     use thalweg_runtime::BlockPool;
 
     const SECRET: &[u8] = b"secret";

@@ -8,8 +8,9 @@
 
 use crate::config::Peer;
 use crate::connection::framed;
-use crate::hello::{Hello, Proof, Purpose, is_proven, prove, split_response};
+use crate::hello::{Hello, Proof, Purpose, is_proven, level_after_purpose, prove, split_response};
 use thalweg_base::NodeId;
+use thalweg_cluster::MetadataVersion;
 use thalweg_cluster::quorum::{In, Out};
 
 /// The length of an encoded `Purpose::Link`.
@@ -59,6 +60,19 @@ impl HandshakeProbe {
         Purpose::Link.append_to(&mut greeting);
         greeting.extend_from_slice(&prove(secret, &self.hello, &self.hello));
         framed(&greeting)
+    }
+
+    /// Like `frame`, but also requests the node's level of `MetadataVersion`.
+    pub fn frame_for_level(&self) -> Vec<u8> {
+        let mut greeting = self.hello.encode();
+        Purpose::Link.append_to(&mut greeting);
+        greeting.extend(MetadataVersion::LATEST.level().to_le_bytes());
+        framed(&greeting)
+    }
+
+    /// Decodes the level in a response to `frame_for_level`. Releases up to 0.5.0 send none.
+    pub fn level_in(response: &[u8]) -> Option<u16> {
+        level_after_purpose(split_response(Hello::decode(response)?.1).1)
     }
 
     /// Decodes the peer list in a response. Returns `None` if the node has another secret.

@@ -66,6 +66,7 @@ pub use isolation::FencedLeaders;
 pub use membership_log::{LeaderChanges, MembershipEvent, MembershipLog, fence_reason};
 pub use migration::MigratingPeer;
 pub use missing_nodes::StartupWaitLog;
+pub use older_nodes::older_node_refusal;
 pub use relay::{LinkMessage, Relay, Session};
 
 use std::collections::BTreeMap;

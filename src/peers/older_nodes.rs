@@ -40,6 +40,17 @@ impl OlderNodes {
     }
 }
 
+/// Returns the message that names a refused node, and says what to do.
+pub fn older_node_refusal(node: NodeId) -> String {
+    format!(
+        "node {} is refused: as far as this node knows, it runs a release before {oldest}, which \
+         cannot run beside this one. Upgrade every node to {oldest} first, or stop all nodes of \
+         older releases and then start each with this one",
+        node.0,
+        oldest = OLDEST_PEER.name,
+    )
+}
+
 impl Peers {
     /// Returns a node that was refused for its release, if there was one.
     pub fn older_node(&self) -> Option<NodeId> {

@@ -124,6 +124,7 @@ fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure>
     let is_new = !data_dir::has_manifest(&settings.directories[0]);
     settings.node = Some(peers.join(settings.node, is_new)?);
     if !is_new {
+        peers.refuse_older(&settings.directories)?;
         peers.confirm_membership(&settings.directories)?;
     }
     // The shards derive these defaults again only when the number of nodes changes.

@@ -108,7 +108,8 @@ fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfi
         config.shards_beside(boot.shard),
     );
     // Otherwise the cleaner would take the sorter's segments until the first tick.
-    let sorting = crate::config::sort_settings(InForce::fixed(&config.broker));
+    let broker = InForce::fixed(&config.broker);
+    let sorting = crate::config::sort_settings(broker, journal, config.cluster.is_none());
     journal.sort(sorting, boot.now);
     if config.cluster.is_some() {
         // Replication treats a replica that does not flush as stalled.

@@ -89,6 +89,7 @@ pub use partitions::disk_use_of;
 pub use partitions::high_watermarks::{Committed, read_committed};
 pub use thalweg_peers::{
     ClusterConfig, HandshakeProbe, JoinClient, JoinProgress, Peer, PeerTls, ProbeResult,
+    older_node_refusal,
 };
 pub use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 

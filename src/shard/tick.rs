@@ -56,7 +56,8 @@ impl Shard {
         self.copy_registered_pauses();
         self.store_history_position();
         let broker = self.metadata.broker_config(&self.config);
-        let sorting = crate::config::sort_settings(broker);
+        let (journal, is_registered) = (&self.replicas.journal, self.metadata.is_current);
+        let sorting = crate::config::sort_settings(broker, journal, is_registered);
         self.replicas.journal.sort(sorting, self.turn.now);
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(cluster) = &mut self.cluster {

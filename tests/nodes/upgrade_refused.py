@@ -50,6 +50,9 @@ class Upgrade:
     def refused_by(self, node: int) -> set[int]:
         return {int(it[1]) for it in map(REFUSAL.search, self.cluster.log(node)) if it}
 
+    def change_times(self, node: int) -> dict[Path, int]:
+        return {it: it.stat().st_ctime_ns for it in Path(self.cluster.data(node)).rglob("*")}
+
     def check_node_exits(self, node: int) -> None:
         """Starts this release on a node that is down, and then its former one again."""
         cluster = self.cluster
@@ -65,7 +68,9 @@ class Upgrade:
         # The first node dials the others, and the last is dialled.
         for node in 1, 3:
             self.cluster.end([node], signal.SIGTERM)
+            before = self.change_times(node)
             self.check_node_exits(node)
+            assert before and self.change_times(node) == before, "the refused node has written"
             self.start(node, self.older)
             self.cluster.await_healthy()
 

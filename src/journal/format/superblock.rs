@@ -59,6 +59,10 @@ impl Superblock {
         }
     }
 
+    pub fn allows_packed_files(&self) -> bool {
+        self.version >= VERSION_WITH_PACKING
+    }
+
     /// Raises the version to that of a sorted file. Only 0.4.0 and 0.5.0 wrote rows unpacked.
     pub fn allow_sorted_file(&mut self, is_packed: bool) {
         let needed = if is_packed {

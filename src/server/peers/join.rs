@@ -258,7 +258,7 @@ fn attempt(client: &mut JoinClient, seed: &HostPort) -> JoinProgress {
 }
 
 /// Sends a frame on a new connection, and reads one.
-fn exchange(seed: &HostPort, frame: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn exchange(seed: &HostPort, frame: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = Err(ErrorKind::NotFound.into());
     for address in seed.resolve()? {
         stream =

@@ -8,6 +8,7 @@ pub mod bootstrap;
 mod controller_listener;
 pub(crate) mod duplicates;
 pub(crate) mod join;
+mod older_nodes;
 mod secrets;
 pub(crate) mod separate;
 pub(crate) mod topology;

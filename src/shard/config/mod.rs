@@ -23,7 +23,7 @@ use thalweg_base::limits::{
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
-use thalweg_journal::{Settings, SortSettings};
+use thalweg_journal::{Journal, Settings, SortSettings};
 use thalweg_log::PartitionsSettings;
 use thalweg_peers::ClusterConfig;
 use thalweg_runtime::Watched;
@@ -283,11 +283,17 @@ fn optional<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str) -> Option<T> {
     T::try_from(broker.number(name)?).ok()
 }
 
-/// Builds the sorter's settings.
-pub(super) fn sort_settings(broker: InForce<'_>) -> SortSettings {
+/// Builds the sorter's settings. Until a node has registered, its cluster may turn out to run an
+/// older release, which must still be able to open the journal.
+pub(super) fn sort_settings(
+    broker: InForce<'_>,
+    journal: &Journal,
+    is_registered: bool,
+) -> SortSettings {
     let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
     SortSettings {
-        is_enabled: number("journal.sort.enable") == 1,
+        is_enabled: number("journal.sort.enable") == 1
+            && (is_registered || journal.has_format_of_sorting()),
         delay: Span::millis(number("journal.sort.delay.ms")),
     }
 }
