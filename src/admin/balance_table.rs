@@ -1,6 +1,7 @@
-//! The broker config keys of automatic balancing. Kafka has none of them.
+//! The broker config keys of automatic balancing and demotion. Kafka has none of them.
 
 use thalweg_base::Span;
+use thalweg_cluster::AUTO_DEMOTE_KEY;
 use thalweg_cluster::balance::{
     DEAD_NODE_KEY, DELAY_KEY, ENABLE_KEY, EXCLUDED_KEY, RATE_KEY, Settings,
 };
@@ -35,6 +36,9 @@ pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
     key(RATE_KEY, Long, "33554432").not_in_kafka().at_least(1).dynamic().doc(
         "Bytes a second that a node receives for balancing, or for a node that is being emptied or \
          replaced.",
+    ),
+    key(AUTO_DEMOTE_KEY, Boolean, "true").not_in_kafka().dynamic().doc(
+        "The controller demotes one node that is much slower than the others, until it is well.",
     ),
 ];
 

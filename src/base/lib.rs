@@ -31,6 +31,7 @@ pub mod time;
 pub mod unit;
 pub mod varint;
 
+pub mod condition;
 pub mod escape;
 pub mod roles;
 pub mod status_note;

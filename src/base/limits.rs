@@ -34,7 +34,7 @@ const _: () = assert!(GROUP_BYTES_MAX.0 <= CHUNK_BYTES.0);
 pub const BATCH_BYTES_MAX: ByteCount = ByteCount::mib(64);
 const _: () = assert!(BATCH_BYTES_MAX.0 < SEGMENT_BYTES.0 / 2 + 1);
 
-/// Producers wait while this much is staged and not yet written.
+/// Producers wait while this much is staged and not yet written. On a slow device they wait sooner.
 pub const STAGED_BYTES_MAX: ByteCount = ByteCount::mib(32);
 
 /// Maximum concurrent group writes per journal. The second gains 30 to 60 % at 64 to 256 KiB

@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use super::acl::AclCommand;
 use super::balance::Balance;
 use super::config::Config;
+use super::demote::Demotion;
 use super::doctor::Doctor;
 use super::elect::Elect;
 use super::group::Group;
@@ -181,6 +182,15 @@ pub enum Cluster {
     /// the longer log does, if it starts within 5 s of the other.
     #[command(after_help = "Example:\n  thalweg cluster recover --data-dir ./thalweg-data")]
     Recover(Recover),
+    /// Make a node lead nothing and be awaited by nobody, while it keeps its replicas.
+    ///
+    /// No record is lost. The node goes on copying, and is in the ISR only where a partition needs
+    /// it for min.insync.replicas. The demotion lasts until 'cluster promote', also after a restart.
+    #[command(after_help = "Example:\n  thalweg cluster demote 3")]
+    Demote(Demotion),
+    /// End the demotion of a node.
+    #[command(after_help = "Example:\n  thalweg cluster promote 3")]
+    Promote(Demotion),
     /// Move all replicas off a node, and then remove it from the cluster for good.
     ///
     /// Refuses if a last copy would go. It can be interrupted and run again.

@@ -16,6 +16,7 @@ mod command_line;
 pub mod config;
 pub mod consume;
 pub mod demo;
+pub mod demote;
 pub mod doctor;
 mod durability;
 pub mod elect;
@@ -192,6 +193,8 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options, connector),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
+        Command::Cluster(Cluster::Demote(options)) => demote::demote(&options, connector),
+        Command::Cluster(Cluster::Promote(options)) => demote::promote(&options, connector),
         Command::Mirror(command) => mirror::run(&command),
         Command::Tier(command) => tier::run(&command, connector),
         Command::Inspect(options) => inspect::run(&options),

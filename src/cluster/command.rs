@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::balance::BalanceCommand;
+use super::demotion::ConditionCommand;
 use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::election_by_partition::LogDetail;
@@ -133,6 +134,8 @@ pub enum Command {
         node: NodeId,
         process: u64,
     },
+    /// Demotes a node or names it as slow, or ends that.
+    Condition(NodeId, ConditionCommand),
     /// Adds or removes a node, or its vote.
     Roster(NodeId, RosterCommand),
     /// Cordons a node, or throttles the controller's moves.
@@ -170,6 +173,12 @@ pub enum Command {
         /// Whether the replica has lost records, and must not lead until it has caught up.
         #[serde(default)]
         has_lost: bool,
+    },
+    /// Replaces the leader of this epoch, whose records reach no follower, at its own request. It
+    /// names no version, because large metadata changes may not reach it either.
+    StepDown {
+        set: SetId,
+        epoch: LeaderEpoch,
     },
     /// Gives `factor` replicas to a topic that exists only on the founding node.
     ReplicateTopic {

@@ -161,6 +161,7 @@ impl Metadata {
                 also,
             } => self.fence(*node, *process, *at, also),
             Command::DrainNode { node, process } => self.drain(*node, *process),
+            Command::Condition(node, command) => self.decide_condition(*node, *command),
             Command::PrepareSets { replicas, kind } => self.prepare(replicas, kind, false),
             Command::PrepareRelaxedSets { replicas, kind } => self.prepare(replicas, kind, true),
             Command::EnterInSync {
@@ -176,6 +177,7 @@ impl Metadata {
                 node,
                 has_lost,
             } => self.shrink_isr(*set, *version, *node, *has_lost),
+            Command::StepDown { set, epoch } => self.step_down(*set, *epoch),
             Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
             Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
             Command::TransferLeadership { set, version } => {

@@ -1,4 +1,4 @@
-//! The timestamps up to which nodes before `MetadataVersion::SpaceRequests` need records deleted,
+//! The timestamps up to which nodes before `MetadataVersion::Release0_6` need records deleted,
 //! for `log.retention.disk.percent`.
 //!
 //! Only leaders of those releases act on a cutoff, because it can delete far more than its disk
@@ -18,7 +18,7 @@ impl Metadata {
     /// Returns whether all nodes take the requests of a replica whose disk needs space.
     pub fn accepts_space_requests(&self) -> bool {
         self.registrations()
-            .all(|it| it.supports(MetadataVersion::SpaceRequests))
+            .all(|it| it.supports(MetadataVersion::Release0_6))
     }
 
     pub(super) fn decide_disk_cutoff(

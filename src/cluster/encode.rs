@@ -31,7 +31,6 @@ pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 3;
 
 /// A metadata log entry, decoded as far as possible without the preceding state.
-#[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(super) enum Logged<'a> {
     Change(ChangeRecord),
     Part(Part<'a>),
@@ -91,7 +90,7 @@ enum KindRecord {
     RetentionClock {
         at_ms: i64,
     },
-    Membership(Membership),
+    Membership(Arc<Membership>),
     Roster(Arc<RosterChange>),
     QuorumMoved,
     Access(Arc<AccessChange>),
@@ -218,7 +217,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
         }
         KindRecord::ProducerIds { first, count } => ChangeKind::ProducerIds { first, count },
         KindRecord::RetentionClock { at_ms } => ChangeKind::RetentionClock { at: WallMs(at_ms) },
-        KindRecord::Membership(membership) => ChangeKind::Membership(Arc::new(membership)),
+        KindRecord::Membership(membership) => ChangeKind::Membership(membership),
         KindRecord::Roster(change) => ChangeKind::Roster(change),
         KindRecord::QuorumMoved => match record.term {
             Some(term) => ChangeKind::ControllerEpoch { term },
@@ -268,7 +267,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
             count: *count,
         },
         ChangeKind::RetentionClock { at } => KindRecord::RetentionClock { at_ms: at.0 },
-        ChangeKind::Membership(membership) => KindRecord::Membership(Membership::clone(membership)),
+        ChangeKind::Membership(membership) => KindRecord::Membership(membership.clone()),
         ChangeKind::Roster(change) => KindRecord::Roster(change.clone()),
         ChangeKind::ControllerEpoch { .. } | ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),

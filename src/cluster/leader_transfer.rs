@@ -1,4 +1,5 @@
-//! Planned leader changes: back to the preferred replica, and away from a node that shuts down.
+//! Planned leader changes: back to the preferred replica, and away from a node that shuts down or
+//! is demoted.
 //!
 //! A leader acknowledges `acks=1` records before its followers have them, so an election that it
 //! does not expect can lose them. A planned change is therefore requested by the leader itself,
@@ -28,27 +29,41 @@ impl Metadata {
     /// Returns the in-sync replica that should take over from the set's leader, if there is one.
     fn successor(&self, set: &ReplicaSet) -> Option<NodeId> {
         let leader = set.leader?;
-        let candidates = match self.is_leaving(leader) {
+        let (is_leaving, target) = (self.is_leaving(leader), set.target());
+        // A move ends only under a leader of its target, even if all of those are demoted.
+        let must_move = !target.contains(&leader) && self.is_demoted(set.nodes[0]);
+        let has_choice = set.moving.is_none() || !target.iter().all(|it| self.is_demoted(*it));
+        let candidates = match is_leaving || self.is_demoted(leader) && has_choice {
             true => &set.nodes[..],
+            false if must_move => target,
             false => &set.nodes[..1],
         };
-        candidates.iter().copied().find(|node| {
+        let mut fit = candidates.iter().copied().filter(|node| {
             *node != leader
                 && set.is_in_sync(*node)
                 && self.is_live(*node)
                 && !self.is_storage_offline(*node, set.shard_on(*node))
+        });
+        let undemoted = fit.clone().find(|node| !self.is_demoted(*node));
+        undemoted.or_else(|| {
+            fit.next()
+                .filter(|_| is_leaving || must_move && !has_choice)
         })
     }
 
     /// Moves leadership to the preferred replica wherever it is in the ISR, unless the leader must
-    /// request that. `of` restricts the election to the given sets.
+    /// request that. `of` restricts the election to the given sets. Also applies demotions.
     pub(super) fn elect_preferred(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
         self.change_sets(|set| {
             let is_meant = of.is_none_or(|of| of.contains(&set.id));
-            if is_meant && self.successor(set) == Some(set.nodes[0]) && !self.waits_for_leader(set)
-            {
-                set.leader = None;
+            let is_demoted = set.leader.is_some_and(|it| self.is_demoted(it));
+            let successor = self.successor(set).filter(|_| !self.waits_for_leader(set));
+            match successor {
+                Some(node) if is_demoted => set.install_leader(node, self.next_epoch()),
+                Some(node) if is_meant && node == set.nodes[0] => set.leader = None,
+                _ => {}
             }
+            self.remove_demoted_followers(set);
         })
     }
 
@@ -60,11 +75,15 @@ impl Metadata {
         version: u32,
     ) -> Result<ChangeKind, Refusal> {
         let mut set = self.set_at(id, version)?;
-        let successor = self.successor(&set).ok_or(Refusal::Unchanged)?;
+        // The leader delays its acknowledgements until the version changes.
+        let Some(successor) = self.successor(&set) else {
+            return Ok(next_version(set));
+        };
         if let Some(leader) = set.leader.filter(|leader| self.is_leaving(*leader)) {
             set.drain(leader, |node| self.is_live(node));
         }
         set.install_leader(successor, self.next_epoch());
+        self.remove_demoted_followers(&mut set);
         Ok(next_version(set))
     }
 }

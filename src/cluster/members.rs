@@ -12,6 +12,7 @@ use super::metadata::Metadata;
 use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
 use super::roster::Roster;
+use thalweg_base::condition::Condition;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
 
@@ -90,6 +91,9 @@ pub struct Membership {
     /// The flushed positions of journals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flushed: Vec<FlushMark>,
+    /// The new condition of a node: see `demotion`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<(NodeId, Condition)>,
 }
 
 /// Information about a registering node that is not stored in its registration.
@@ -187,6 +191,7 @@ impl Metadata {
             node: Some((node, fenced)),
             sets,
             gone_at: Some(at),
+            condition: self.condition_after_fencing(node),
             ..Membership::default()
         })))
     }
@@ -216,7 +221,7 @@ impl Metadata {
         let member = self.member(node);
         let is_same = member.is_some_and(|it| it.process == process && it.state == NodeState::Live);
         let is_fit = is_same && !self.is_storage_offline(node, changed.shard_on(node));
-        if !is_fit || !changed.nodes.contains(&node) {
+        if !is_fit || !changed.nodes.contains(&node) || self.is_kept_out_of_isr(&changed, node) {
             return Err(Refusal::NotAReplica { node });
         }
         if changed.is_in_sync(node) {
@@ -263,19 +268,30 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         if changed.leader == Some(node) {
-            // The leader cannot reach any follower. Below min ISR it moves to the ELR.
-            let was_under_min_isr = !changed.has_min_isr();
-            changed.remove_from_isr(node);
-            let is_other = |other| other != node && self.is_live(other);
-            if !was_under_min_isr || !changed.elect(self.next_epoch(), is_other) {
-                return Err(Refusal::NotAReplica { node });
-            }
-            return Ok(next_version(changed));
+            // A leader resigns in this way while the cluster has a node of release 0.5.0.
+            return match changed.has_min_isr() {
+                true => Err(Refusal::NotAReplica { node }),
+                false => self.step_down(set, changed.epoch),
+            };
         }
         match has_lost {
             true if changed.may_lead(node) => changed.mark_suspect(node),
             false if changed.is_in_sync(node) => changed.remove_from_isr(node),
             _ => return Err(Refusal::Unchanged),
+        }
+        Ok(next_version(changed))
+    }
+
+    /// Replaces a leader that cannot reach any follower. Below min ISR it moves to the ELR.
+    pub(super) fn step_down(&self, set: SetId, epoch: LeaderEpoch) -> Result<ChangeKind, Refusal> {
+        let set = self.set(set).filter(|it| it.epoch == epoch);
+        let mut changed = ReplicaSet::clone(set.ok_or(Refusal::Outdated)?);
+        let node = changed.leader.ok_or(Refusal::Outdated)?;
+        changed.remove_from_isr(node);
+        if !changed.elect(self.next_epoch(), |other| {
+            other != node && self.is_live(other)
+        }) {
+            return Err(Refusal::NotAReplica { node });
         }
         Ok(next_version(changed))
     }
@@ -384,6 +400,8 @@ pub(super) struct Members {
     pub facts: BTreeMap<NodeId, Arc<Registration>>,
     /// The time at which each fenced node was fenced. Older logs do not record it.
     pub fenced_at: BTreeMap<NodeId, WallMs>,
+    /// The conditions that are not the default.
+    pub conditions: BTreeMap<NodeId, Condition>,
     pub roster: Arc<Roster>,
     /// Whether an operator has placed the replicas, because a node has run a release without the
     /// balancer. The balancer then waits until it is turned on, or the roster changes.
@@ -405,6 +423,7 @@ impl Members {
             .map(|(node, facts)| Membership {
                 node: Some((*node, Registration::clone(facts))),
                 gone_at: self.fenced_at.get(node).copied(),
+                condition: self.conditions.get(node).map(|it| (*node, *it)),
                 ..Membership::default()
             })
             .collect();

@@ -44,14 +44,14 @@ pub enum MetadataVersion {
     FaultModel = 15,
     /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
     Tiering = 16,
-    /// Followers that request log start offsets from their leaders when their disks need space, and
-    /// tiered partitions whose first load is noted.
-    SpaceRequests = 17,
+    /// Followers that request log start offsets from their leaders when their disks need space,
+    /// tiered partitions whose first load is noted, and slow and demoted nodes.
+    Release0_6 = 17,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::SpaceRequests;
+    pub const LATEST: Self = Self::Release0_6;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {

@@ -98,6 +98,7 @@ impl Metadata {
         let memberships = fenced.map(|node| {
             ChangeKind::Membership(Arc::new(Membership {
                 node: Some(node),
+                condition: None,
                 sets: sets.take().unwrap_or_default(),
                 gone_at: Some(at),
                 lost: Vec::new(),

@@ -46,7 +46,7 @@ pub enum TierCommand {
     SetIdentity(TierId),
     /// Removes the tombstone of a prefix that the proposer has emptied.
     RemoveTombstone(TierId),
-    /// Needs `MetadataVersion::SpaceRequests`.
+    /// Needs `MetadataVersion::Release0_6`.
     NoteLoaded(LoadedPartitions),
 }
 

@@ -104,6 +104,7 @@ pub use requests::{
 pub use scrub::{ScrubRange, Scrubbed};
 pub use space::{DiskUsage, SpaceReport};
 pub use tailing::{TailEntry, TailGroup};
+pub use write::backlog::BacklogShare;
 pub use write::buffer::CopyNumber;
 
 #[cfg(test)]

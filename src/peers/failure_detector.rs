@@ -10,6 +10,7 @@ use thalweg_runtime::ConnectionId;
 
 use crate::confirmation::RaftPosition;
 use crate::duplicates::Claim;
+use crate::round_trips::Distance;
 
 /// The controller's view of a registered incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub struct Contact {
     pub(crate) position: Option<RaftPosition>,
     /// Whether a probe has shown that the peer's process has exited.
     pub has_ended: bool,
+    /// The distance on the control connection and on the one for records, whose routes may differ.
+    pub(crate) distances: [Distance; 2],
     /// Throttles warnings about this peer.
     pub(crate) warned: LogThrottle,
     pub(crate) is_dialled: bool,

@@ -5,9 +5,11 @@ use bytes::Bytes;
 use crate::Peers;
 use crate::confirmation::RaftPosition;
 use crate::connection::Role;
+use crate::failure_detector::Contact;
 use crate::kind::HEARTBEAT;
 use thalweg_base::liveness::{FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::slow_nodes::{AckSample, PeerSample};
 use thalweg_runtime::ConnectionId;
 
 /// The optional suffix of a heartbeat, followed by a timestamp. A ping carries the sender's time,
@@ -74,6 +76,41 @@ impl Peers {
         connection.map_or(Span(0), |it| it.round_trips.delay(now))
     }
 
+    /// Returns what the links know about a peer's speed. `ack` is what replication knows.
+    pub fn latency_sample(
+        &self,
+        node: NodeId,
+        contact: &Contact,
+        ack: Option<AckSample>,
+        now: Ticks,
+    ) -> PeerSample {
+        let pings =
+            |id: Option<ConnectionId>| Some(self.connections.get(&id?)?.round_trips.current(now));
+        let ([control, records], is_first) = (contact.distances, self.shard == ShardId::ZERO);
+        let queued = pings(self.records_connection(node)).unwrap_or_default();
+        let ping = pings(contact.link.filter(|_| is_first));
+        PeerSample {
+            node,
+            process: if contact.has_ended {
+                0
+            } else {
+                contact.process
+            },
+            ack: ack.map(|it| AckSample {
+                delay: records.excess(it.delay),
+                ..it
+            }),
+            ping: ping.map(|(delay, stalled)| (control.excess(delay), stalled)),
+            queued: records.excess(queued.0),
+            silence: if is_first {
+                now.since(contact.last_received)
+            } else {
+                Span(0)
+            },
+            ..PeerSample::default()
+        }
+    }
+
     /// Records the version of this shard's metadata and announces a change immediately. A peer that
     /// is cut off from the quorum leader thus learns that it is behind.
     pub fn note_version(&mut self, version: u64, now: Ticks) {
@@ -100,6 +137,10 @@ impl Peers {
     /// Pings every peer. Each response sets `Contact::alive_at` to `now`.
     pub fn ping_all(&mut self, now: Ticks) {
         let ping = self.ping(PING, now, Some(RaftPosition::default()));
+        for link in self.contacts.values().filter_map(|it| it.link) {
+            (self.connections.get_mut(&link).into_iter())
+                .for_each(|it| it.round_trips.on_ping(now));
+        }
         self.send_to_all(&[ping], now);
     }
 
@@ -133,6 +174,10 @@ impl Peers {
                 }
                 if let Some(connection) = self.connections.get_mut(&id) {
                     connection.round_trips.on_response(sent, now);
+                    let index = usize::from(!matches!(connection.role, Role::Control { .. }));
+                    if let Some(contact) = self.contacts.get_mut(&node) {
+                        contact.distances[index].on_response(now.since(sent), now);
+                    }
                 }
             }
             _ => {}

@@ -19,6 +19,8 @@ pub const FRAGMENT: u8 = 73;
 /// Wraps a replication or repair frame of a relayed link with the shards of its sender and its
 /// receiver.
 pub const RELAYED: u8 = 74;
+/// A `LatencyReport` for the controller.
+pub const LATENCIES: u8 = 75;
 pub const REPAIR: u8 = 80;
 /// Wraps a `VERIFY` or `ADD_PARTITIONS` frame with a token and the newest stream it refers to.
 pub const VERIFY_AT: u8 = 88;
@@ -39,5 +41,5 @@ pub const BALANCE_RESPONSE: u8 = 124;
 /// Returns whether frames of this kind must not wait behind records. Such frames are not ordered
 /// relative to other kinds.
 pub fn is_control(kind: u8) -> bool {
-    matches!(kind, RAFT | JOINED | HEARTBEAT | DUPLICATE_NODE)
+    matches!(kind, RAFT | JOINED | HEARTBEAT | DUPLICATE_NODE | LATENCIES)
 }

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use thalweg_base::liveness::FOLLOWER_TIMEOUT;
+use thalweg_base::liveness::{FOLLOWER_TIMEOUT, SUSPECT_SILENCE};
 use thalweg_base::{Span, Ticks};
 
 /// The recent pings of one connection.
@@ -18,7 +18,44 @@ pub(crate) struct RoundTrips {
     answered: VecDeque<(Ticks, Span)>,
 }
 
+/// The shortest round trip of the last five to ten minutes, which is the distance to a peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Distance {
+    /// The shortest round trip since `since`, and in the period before.
+    shortest: [Option<Span>; 2],
+    since: Ticks,
+}
+
+impl Distance {
+    const PERIOD: Span = Span::seconds(300);
+
+    pub fn on_response(&mut self, took: Span, now: Ticks) {
+        if now.since(self.since) >= Self::PERIOD {
+            (self.shortest, self.since) = ([None, self.shortest[0]], now);
+        }
+        self.shortest[0] = Some(self.shortest[0].map_or(took, |it| it.min(took)));
+    }
+
+    /// Returns the part of `delay` that the distance does not explain, or zero if that is unknown.
+    pub fn excess(&self, delay: Span) -> Span {
+        let distance = self.shortest.into_iter().flatten().min();
+        distance.map_or(Span(0), |it| Span(delay.0.saturating_sub(it.0)))
+    }
+}
+
 impl RoundTrips {
+    /// Returns how long a ping takes now, and for how long one has been owed without any response.
+    pub fn current(&self, now: Ticks) -> (Span, Span) {
+        let (answered_at, took) = self.answered.back().copied().unwrap_or_default();
+        let is_recent = now.since(answered_at) < SUSPECT_SILENCE;
+        let last = if is_recent { took } else { Span(0) };
+        let horizon = self.horizon(now);
+        (
+            last.max(now.since(horizon)),
+            now.since(horizon.max(answered_at)),
+        )
+    }
+
     pub fn on_ping(&mut self, now: Ticks) {
         self.pending.push_back(now);
     }
@@ -82,6 +119,20 @@ mod tests {
         trips.on_response(at(0), at(6_200));
 
         assert_eq!(trips.delay(at(11_100)), Span::millis(6_200 + 5_000));
+    }
+
+    #[test]
+    fn a_longer_route_stops_counting_as_a_delay_within_ten_minutes() {
+        let mut distance = Distance::default();
+        assert_eq!(distance.excess(Span::millis(70)), Span(0));
+        distance.on_response(Span::millis(10), at(1));
+
+        let excess = [300_000, 600_000].map(|ms| {
+            distance.on_response(Span::millis(60), at(ms));
+            distance.excess(Span::millis(70))
+        });
+
+        assert_eq!(excess, [60, 10].map(Span::millis));
     }
 
     #[test]

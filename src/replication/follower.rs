@@ -9,14 +9,17 @@ use super::relaxed::StagedFrame;
 use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_base::{Now, is_planted};
 use thalweg_cluster::{NodeShard, SetId};
-use thalweg_journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
+use thalweg_journal::{BacklogShare, CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
 use thalweg_log::{Followed, LeaderEpoch, LogError};
 
 /// The receive state of a link: unhandled frames and pending acknowledgements.
 #[derive(Debug, Default)]
 pub struct Receiving {
     /// Unhandled frames in order. The first waits for journal capacity or for newer metadata.
-    pub inbox: VecDeque<Frame>,
+    inbox: VecDeque<Frame>,
+    /// How many of them the other end has sent as a follower.
+    responses: usize,
+    backlog: BacklogShare,
     /// For each unacknowledged `Entries` frame, the local write group that must be flushed first.
     staged: VecDeque<Sequence>,
     /// The number of `Entries` frames that are flushed.
@@ -25,7 +28,45 @@ pub struct Receiving {
     relaxed: VecDeque<StagedFrame>,
 }
 
+/// Returns true for a frame that only a leader sends, and that no acknowledgement depends on.
+fn is_from_leader(frame: &Frame) -> bool {
+    use Frame::{Align, Begin, Committed, Entries, RelaxedEntries};
+    matches!(
+        frame,
+        Entries(_) | RelaxedEntries(_) | Committed { .. } | Begin { .. } | Align { .. }
+    )
+}
+
 impl Receiving {
+    /// Queues a frame. An acknowledgement or a refusal overtakes the records that wait for the local disk, or a
+    /// leader with a slow disk could not even learn that a follower is ready to take over.
+    #[inline]
+    pub fn add_frame(&mut self, frame: Frame) {
+        let is_ack = matches!(
+            frame,
+            Frame::Confirmed { .. } | Frame::Buffered { .. } | Frame::Refused { .. }
+        );
+        if is_ack && self.responses == 0 {
+            return self.put_back(frame);
+        }
+        self.responses += usize::from(!is_from_leader(&frame));
+        self.inbox.push_back(frame);
+    }
+
+    #[inline]
+    pub fn take_frame(&mut self) -> Option<Frame> {
+        let frame = self.inbox.pop_front()?;
+        self.responses -= usize::from(!is_from_leader(&frame));
+        Some(frame)
+    }
+
+    /// Makes a frame the next one.
+    #[inline]
+    pub fn put_back(&mut self, frame: Frame) {
+        self.responses += usize::from(!is_from_leader(&frame));
+        self.inbox.push_front(frame);
+    }
+
     /// Queues a frame's acknowledgement until `group` is flushed. Duplicates wait too, because the
     /// original may not be flushed yet.
     fn on_staged(&mut self, group: Sequence, entries: &Entries) {
@@ -120,6 +161,14 @@ impl Replicator {
         now: Now,
     ) -> Result<(), FrameError> {
         if entries.version > self.version && !is_planted("metadata not awaited") {
+            return Err(FrameError::RetryLater);
+        }
+        let bytes = || entries.payloads.iter().map(Bytes::len).sum();
+        let share = self
+            .links
+            .get_mut(&from)
+            .map(|it| &mut it.receiving.backlog);
+        if share.is_some_and(|it| !it.admits(storage.journal, bytes)) {
             return Err(FrameError::RetryLater);
         }
         let copy = self.store_all(from, entries, storage, now)?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
-use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
+use thalweg_base::liveness::LINK_LOST_MAX;
 use thalweg_base::{NodeId, Now, Ticks};
 use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{CopyNumber, Sequence};
@@ -47,18 +47,22 @@ impl LeaderState {
         }
     }
 
-    /// Returns a proposal to expand the ISR by a follower that has caught up, is not shutting down,
-    /// and would not delay a planned leader change (Kafka's `maybeExpandIsr`).
+    /// Returns a proposal to expand the ISR by a follower that has caught up, is not shutting down
+    /// or kept out, and would not delay a planned leader change (Kafka's `maybeExpandIsr`).
     fn maybe_expand_isr(
         &mut self,
         links: &BTreeMap<NodeShard, Link>,
         leaving: &BTreeSet<NodeId>,
     ) -> Option<IsrChange> {
         let may_join = |node: &NodeId| {
+            // While the high watermark stands still, a stalled follower has reached it too.
+            let link = || links.get(&self.set.replica(*node));
             !self.is_in_maximal_isr(*node)
                 && !leaving.contains(node)
+                && !self.kept_out.contains(node)
                 && !self.delays_transfer(*node)
                 && has_caught_up(self, links, *node)
+                && link().is_some_and(|it| !it.sending.has_timed_out)
         };
         let node = self.set.nodes.iter().copied().find(may_join)?;
         self.propose_isr_expansion(node)
@@ -90,8 +94,12 @@ impl Replicator {
         | IsrChange::Shrink { set, .. }
         | IsrChange::Distrust { set, .. }
         | IsrChange::Resign { set, .. }
+        | IsrChange::StepDown { set, .. }
         | IsrChange::Transfer { set, .. }
         | IsrChange::MoveTopic { set, .. }) = change;
+        if let IsrChange::StepDown { epoch, .. } = change {
+            self.resignations.stepped_down.remove(&(set, epoch));
+        }
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
@@ -118,6 +126,9 @@ impl Replicator {
     pub fn tick(&mut self, now: Now) {
         self.inputs += 1;
         let is_due = self.offline.is_due(now.ticks);
+        for Link { sending, .. } in self.links.values_mut() {
+            sending.has_timed_out = sending.is_lagging(None, now.ticks);
+        }
         let mut to_reconcile = Vec::new();
         let mut roles = std::mem::take(&mut self.roles);
         for (id, role) in &mut roles {
@@ -187,29 +198,6 @@ impl Replicator {
         let is_out_of_sync = is_lagging && state.set.is_in_sync(node) && !is_offline;
         if is_out_of_sync || state.incomplete.contains(&node) {
             self.proposals.extend(state.propose_isr_shrink(node));
-        }
-    }
-
-    /// Resigns if this leader reaches the controller but no follower, and the live followers could
-    /// reach min ISR. An ELR member then leads, and this replica joins the ELR (KIP-966).
-    fn resign_if_isolated(&mut self, state: &mut LeaderState, now: Ticks) {
-        let set = &state.set;
-        let others = set
-            .nodes
-            .iter()
-            .filter(|it| **it != self.local_node && self.live.contains(it));
-        let is_linked = |node: &NodeId| self.is_linked(set.replica(*node));
-        let is_isolated = !set.has_min_isr()
-            && others.clone().count() >= usize::from(set.min_isr())
-            && others.clone().any(|node| set.may_lead(*node))
-            && !others.clone().any(is_linked);
-        state.isolated_since = is_isolated.then(|| state.isolated_since.unwrap_or(now));
-        if state
-            .isolated_since
-            .is_some_and(|since| now.since(since) >= ISOLATION_MAX)
-        {
-            self.proposals
-                .extend(state.propose_isr_shrink(self.local_node));
         }
     }
 }

@@ -9,6 +9,7 @@ use super::move_scrub::Pass;
 use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
+use super::resignation::Isolation;
 use super::throttle::{Window, is_move};
 use super::topic_move::TopicMove;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
@@ -16,6 +17,9 @@ use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_journal::{CopyNumber, Sequence, StreamId};
 use thalweg_log::Offset;
+
+/// A frame of this size does not fit in one packet, except on a link with jumbo frames.
+const LARGE_FRAME_BYTES: usize = 9_000;
 
 /// The state of a replica set that this shard leads.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub struct LeaderState {
     /// During a planned leader change, the last write group that may have records which were
     /// acknowledged before their commit.
     pub transfer_after: Option<Sequence>,
+    /// Whether the planned change was requested for this version of the set.
+    pub has_requested_transfer: bool,
     /// During a shutdown, the time since which a follower that can lead has had that write group.
     pub successor_ready_since: Option<Ticks>,
     /// The high watermark that was last sent to each follower.
@@ -46,8 +52,11 @@ pub struct LeaderState {
     pub incomplete: BTreeSet<NodeId>,
     /// The ISR and ELR members that their last log reconciliation has told to truncate.
     pub truncating: BTreeSet<NodeId>,
-    /// The time at which this leader lost its last link to followers that could commit without it.
-    pub isolated_since: Option<Ticks>,
+    pub isolation: Isolation,
+    /// Whether this node is demoted.
+    pub is_demoted: bool,
+    /// The demoted replicas that the ISR does not need. They neither join it nor are awaited.
+    pub kept_out: Vec<NodeId>,
     /// The start time of each follower's current log reconciliation or catch-up.
     pub unready: BTreeMap<NodeId, Ticks>,
     /// The followers that have refused the set or lost their link, and not caught up since.
@@ -74,12 +83,15 @@ impl LeaderState {
             has_partitions: true,
             incomplete: BTreeSet::new(),
             truncating: BTreeSet::new(),
-            isolated_since: None,
+            isolation: Isolation::default(),
+            is_demoted: false,
+            kept_out: Vec::new(),
             reached: BTreeMap::new(),
             high_watermark: Sequence(0),
             committed_copy: CopyNumber(0),
             topic_move: None,
             transfer_after: None,
+            has_requested_transfer: false,
             successor_ready_since: None,
             sent_watermarks: BTreeMap::new(),
             pending_isr: BTreeSet::new(),
@@ -103,6 +115,7 @@ impl LeaderState {
             self.pending_isr.clear();
             self.topic_move = None;
             (self.transfer_after, self.successor_ready_since) = (None, None);
+            self.has_requested_transfer = false;
             self.proposed_version = None;
             self.is_refused = false;
             (self.completion_requested, self.has_retried_gaps) = (None, false);
@@ -191,7 +204,7 @@ impl LeaderState {
     /// Tracks whether a follower outside the ISR keeps pace, at each tick. `may_join` is true if it
     /// is live and is sent every new entry.
     pub fn track_rejoining(&mut self, node: NodeId, may_join: bool, now: Ticks) {
-        let is_outside = !self.is_in_maximal_isr(node);
+        let is_outside = !self.is_in_maximal_isr(node) && !self.kept_out.contains(&node);
         match self.reached.get(&node).filter(|_| may_join && is_outside) {
             Some(reached) => {
                 let new = Rejoining::new(self.high_watermark, now);
@@ -296,7 +309,14 @@ pub struct Sending {
     /// The time that frames and their acknowledgement currently spend on the link.
     pub link_delay: Span,
     /// The time of the follower's last acknowledgement.
-    progressed: Ticks,
+    pub progressed: Ticks,
+    /// How long that acknowledgement took.
+    pub last_delay: Span,
+    /// When the follower last acknowledged a frame of `LARGE_FRAME_BYTES`, or sent a full
+    /// frame of log reconciliation.
+    pub large_frame_at: Ticks,
+    /// Whether the follower has made no progress for too long, as of the last tick.
+    pub has_timed_out: bool,
     pub catch_up: Window,
     /// False only if no set is catching up. It saves a scan of `sets` in every turn.
     pub needs_catch_up: bool,
@@ -345,11 +365,15 @@ impl Sending {
         self.catch_up.on_acknowledged(frames, now);
         self.copies.on_acknowledged(frames);
         while self.confirmed < frames
-            && let Some((_, bytes, _)) = self.unacknowledged.pop_front()
+            && let Some((_, bytes, sent)) = self.unacknowledged.pop_front()
         {
             self.confirmed += 1;
             self.unacknowledged_bytes -= bytes;
-            self.progressed = now;
+            (self.progressed, self.last_delay) = (now, now.since(sent));
+            self.has_timed_out = false;
+            if bytes >= LARGE_FRAME_BYTES {
+                self.large_frame_at = now;
+            }
         }
     }
 
@@ -375,6 +399,11 @@ impl Sending {
     /// Returns the send time of the oldest unacknowledged frame.
     pub fn waits_since(&self) -> Option<Ticks> {
         self.unacknowledged.front().map(|(_, _, since)| *since)
+    }
+
+    /// Returns for how long the follower has owed an acknowledgement without sending any.
+    pub fn stalled_for(&self, now: Ticks) -> Span {
+        (self.waits_since()).map_or(Span(0), |since| now.since(since.max(self.progressed)))
     }
 
     /// Returns true if the follower has made no progress for too long. A long queue alone only

@@ -23,8 +23,14 @@ impl LeaderState {
     /// Begins the transfer if it is due. Call whenever the metadata of the set or of a node
     /// changes.
     pub fn update_transfer(&mut self, metadata: &Metadata, storage: &mut ShardStorage<'_>) {
-        if self.transfer_after.is_none() && metadata.is_transfer_due(&self.set) {
-            self.transfer_after = Some(storage.journal.newest_staged());
+        if metadata.is_transfer_due(&self.set) {
+            if self.transfer_after.is_none() {
+                storage.journal.seal();
+                self.transfer_after = Some(storage.journal.newest_staged());
+            }
+        } else if !self.has_requested_transfer {
+            // A demotion has begun or ended, which changes no set.
+            self.transfer_after = None;
         }
         let is_due = self.transfer_after.is_some();
         storage.partitions.delay_leader_acks(self.set.id, is_due);
@@ -38,6 +44,7 @@ impl LeaderState {
             return None;
         }
         let (set, version) = (self.set.id, self.begin_proposal()?);
+        self.has_requested_transfer = true;
         Some(IsrChange::Transfer { set, version })
     }
 

@@ -22,7 +22,7 @@
 //! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
-//! first.
+//! first. `resignation` replaces a leader that cannot replicate.
 //!
 //! # Invariants
 //!
@@ -68,6 +68,7 @@ mod reconciliation;
 mod rejoining;
 mod relaxed;
 mod repair;
+mod resignation;
 mod sending;
 mod set_changes;
 mod set_index;

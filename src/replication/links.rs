@@ -187,7 +187,7 @@ impl Replicator {
         let Some(link) = self.links.get_mut(&from).filter(|link| link.is_up) else {
             return true;
         };
-        link.receiving.inbox.push_back(frame);
+        link.receiving.add_frame(frame);
         self.read_inbox(from, storage, now)
     }
 }

@@ -1,10 +1,17 @@
-//! Metrics of the followers' lag.
+//! The followers' lag, for metrics and for the detection of slow nodes.
 
 use std::collections::BTreeMap;
 
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
 use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
+use thalweg_cluster::slow_nodes::AckSample;
+
+/// The delay of an acknowledgement stands for the follower's for this long after its arrival.
+const LAST_ACK_MAX: Span = Span::millis(250);
+/// A follower that has been sent nothing since is known to be prompt for this long. A leader whose
+/// disk stalls seals no write group, and must still be compared with its followers.
+const PROMPT_MAX: Span = Span::seconds(2);
 
 static LEADER_CHANGES: Metric = Metric::counter(
     "thalweg_leader_changes_total",
@@ -50,6 +57,27 @@ impl Lag {
 }
 
 impl Replicator {
+    /// Returns the state of the slowest link to each follower that has been sent records lately.
+    pub fn ack_samples(&self, now: Ticks) -> BTreeMap<NodeId, AckSample> {
+        let mut samples = BTreeMap::<NodeId, AckSample>::new();
+        for (peer, link) in self.links.iter().filter(|(_, link)| link.is_up) {
+            let sending = &link.sending;
+            let last = match now.since(sending.progressed) {
+                age if age < LAST_ACK_MAX => Some(sending.last_delay),
+                age => (age < PROMPT_MAX).then_some(Span(0)),
+            };
+            let pending = sending.waits_since().map(|since| now.since(since));
+            let Some(delay) = pending.max(last) else {
+                continue;
+            };
+            let sample = samples.entry(peer.node).or_default();
+            sample.delay = sample.delay.max(delay);
+            sample.stalled = sample.stalled.max(sending.stalled_for(now));
+            sample.is_copying |= sending.catch_up.is_copying(now);
+        }
+        samples
+    }
+
     /// Appends the leader change count, and the lag metrics of each connected follower.
     pub fn readings(&self, now: Ticks, out: &mut Vec<Reading>) {
         out.push(Reading::whole(&LEADER_CHANGES, self.leader_changes));

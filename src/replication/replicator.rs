@@ -9,6 +9,7 @@ use super::leader::{LeaderState, Sending};
 use super::links::Outgoing;
 use super::move_scrub::MoveScrub;
 use super::offline::OfflineReplicas;
+use super::resignation::Resignations;
 use super::set_index::SetIndex;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks};
@@ -73,6 +74,9 @@ pub enum IsrChange {
         epoch: LeaderEpoch,
         to: NodeId,
     },
+    /// Resigns because no follower receives records. The caller must apply the metadata again after
+    /// this and after its rejection: the shard does not lead the set in between.
+    StepDown { set: SetId, epoch: LeaderEpoch },
     /// Requests a planned leader change. The ISR has flushed all acknowledged records.
     Transfer { set: SetId, version: u32 },
     /// Moves a topic from this relaxed set to a flushed one. The ISR has flushed all committed
@@ -172,6 +176,7 @@ pub struct Replicator {
     /// The number of times that this shard has become the leader of a set.
     pub(super) leader_changes: u64,
     pub(super) offline: OfflineReplicas,
+    pub(super) resignations: Resignations,
     pub(super) throttle: Throttle,
     pub(super) move_scrub: MoveScrub,
     /// Nodes that are registered and not fenced.
@@ -205,6 +210,7 @@ impl Replicator {
             proposals: Vec::new(),
             leader_changes: 0,
             offline: OfflineReplicas::default(),
+            resignations: Resignations::default(),
             throttle: Throttle::default(),
             move_scrub: MoveScrub::default(),
             live: BTreeSet::new(),
@@ -277,6 +283,7 @@ impl Replicator {
         self.inputs += 1;
         self.version = metadata.version();
         storage.partitions.has_older_nodes = !metadata.supports(MetadataVersion::FaultModel);
+        self.resignations.may_step_down = metadata.supports(MetadataVersion::Release0_6);
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         (self.throttle).on_metadata(metadata, &self.index, self.local_node);
@@ -307,6 +314,7 @@ impl Replicator {
         // A process with another disk may have been elected while this one was cut off.
         let processes = self.process.zip(metadata.member(self.local_node));
         let leads = set.leader == Some(self.local_node)
+            && !self.resignations.has_stepped_down(set)
             && processes.is_none_or(|(local, registered)| local == registered.process);
         if !leads && matches!(self.roles.get(&set.id), Some(Role::Leads(it)) if it.is_disputed()) {
             storage.partitions.keep_leader_acks(set.id);
@@ -314,6 +322,9 @@ impl Replicator {
         self.update_role(set, leads, storage, refused);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
             state.has_partitions = metadata.set_load(set.id) > 0;
+            state.is_demoted = metadata.is_demoted(self.local_node);
+            let kept_out = |node: &NodeId| metadata.is_kept_out_of_isr(set, *node);
+            state.kept_out = set.nodes.iter().copied().filter(kept_out).collect();
             state.update_transfer(metadata, storage);
         }
         self.update_active(set.id);
@@ -393,7 +404,7 @@ impl Replicator {
         now: Now,
     ) -> bool {
         while let Some(link) = self.links.get_mut(&from)
-            && let Some(frame) = link.receiving.inbox.pop_front()
+            && let Some(frame) = link.receiving.take_frame()
         {
             match self.handle(from, &frame, storage, now) {
                 Ok(()) => self.inputs += 1,
@@ -404,7 +415,7 @@ impl Replicator {
                 Err(FrameError::RetryLater) => {
                     self.idle_at = None;
                     if let Some(link) = self.links.get_mut(&from) {
-                        link.receiving.inbox.push_front(frame);
+                        link.receiving.put_back(frame);
                     }
                     return true;
                 }
@@ -443,6 +454,9 @@ impl Replicator {
             } => {
                 let round = Round::new(*set, *epoch, *round);
                 self.on_epochs_response(from, round, histories, *is_last, *version, storage);
+                if let Some(link) = self.links.get_mut(&from).filter(|_| !is_last) {
+                    link.sending.large_frame_at = now.ticks;
+                }
             }
             Frame::Align {
                 set,

@@ -44,7 +44,10 @@ impl ChangedSets {
     /// Adds the effect of the next change.
     pub fn add(&mut self, change: &Change) {
         let (sets, has_other_changes) = match &change.kind {
-            ChangeKind::Membership(change) => (&change.sets[..], change.node.is_some()),
+            ChangeKind::Membership(change) => {
+                let has_node = change.node.is_some() || change.condition.is_some();
+                (&change.sets[..], has_node)
+            }
             ChangeKind::Roster(change) => (&change.sets[..], true),
             ChangeKind::Moved { sets, .. } => (&sets[..], true),
             // This shrinks the ISRs of sets that the change does not list.

@@ -346,6 +346,7 @@ impl Cluster {
                 let by = self.nodes[index].id;
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::StepDown { set, epoch } => Command::StepDown { set, epoch },
             IsrChange::Transfer { set, version } => Command::TransferLeadership { set, version },
             IsrChange::MoveTopic { .. } => unreachable!("these tests start no moves"),
             IsrChange::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },

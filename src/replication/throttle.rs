@@ -35,6 +35,7 @@ pub struct Window {
     /// The number of each frame on its link, its size, and when it was sent.
     in_flight: VecDeque<(u64, usize, Ticks)>,
     fastest: Option<Span>,
+    acknowledged_at: Option<Ticks>,
     /// Whether the last frame was one of the controller's moves.
     pub is_for_moves: bool,
 }
@@ -45,6 +46,7 @@ impl Default for Window {
             bytes_max: window_bytes_min(),
             in_flight: VecDeque::new(),
             fastest: None,
+            acknowledged_at: None,
             is_for_moves: false,
         }
     }
@@ -53,6 +55,16 @@ impl Default for Window {
 impl Window {
     pub fn is_open(&self) -> bool {
         self.in_flight.iter().map(|it| it.1).sum::<usize>() < self.bytes_max
+    }
+
+    /// Returns true if a catch-up makes progress on the link.
+    pub fn is_copying(&self, now: Ticks) -> bool {
+        let gap_max = Span::millis(if self.in_flight.is_empty() {
+            500
+        } else {
+            2_000
+        });
+        (self.acknowledged_at).is_some_and(|at| now.since(at) < gap_max)
     }
 
     pub fn on_sent(&mut self, frame: u64, bytes: usize, now: Ticks) {
@@ -64,7 +76,7 @@ impl Window {
         while let Some((_, bytes, sent)) = self.in_flight.pop_front_if(|it| it.0 <= frames) {
             let took = now.since(sent);
             let fastest = self.fastest.map_or(took, |fastest| fastest.min(took));
-            self.fastest = Some(fastest);
+            (self.fastest, self.acknowledged_at) = (Some(fastest), Some(now));
             let delay_max = match self.is_for_moves {
                 true => MOVES_QUEUE_DELAY_MAX,
                 false => QUEUE_DELAY_MAX,

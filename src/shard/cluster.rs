@@ -36,6 +36,7 @@ use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::relayed_links::RelayedLinks;
+use super::slow_nodes::SlowNodes;
 use super::stop::ControlledShutdown;
 use super::timers::Timer;
 
@@ -83,6 +84,9 @@ pub struct ClusterState {
     /// Each node's newest summary until it is reported, or `None` while metrics have no reader.
     pub(super) summaries: Option<BTreeMap<NodeId, Arc<[u8]>>>,
     pub(super) voting: Voting,
+    pub(super) slow_nodes: SlowNodes,
+    /// When this node last tried to pass on the controller's role because it is sick.
+    pub(super) handed_over_at: Ticks,
 }
 
 impl ClusterState {
@@ -120,6 +124,8 @@ impl ClusterState {
             balancer: None,
             summaries: None,
             voting: Voting::default(),
+            slow_nodes: SlowNodes::default(),
+            handed_over_at: Ticks(0),
         }))
     }
 
@@ -282,6 +288,10 @@ impl ClusterState {
                 }
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::StepDown { set, epoch } => {
+                thalweg_base::warn!(?set, "this leader resigns: its records reach no follower");
+                Command::StepDown { set, epoch }
+            }
             IsrChange::Transfer { set, version } => Command::TransferLeadership { set, version },
             IsrChange::MoveTopic {
                 set,
@@ -362,6 +372,7 @@ impl Shard {
             // The timer fired early for a redial.
             return cluster.peers.dial(now);
         }
+        let paused = (cluster.tick_at > Ticks(0)).then(|| now.since(cluster.tick_at));
         // Jitter prevents two nodes from repeatedly starting elections at the same time.
         cluster.tick_at = now + Span(PEER_TICK.0 / 2 + self.turn.random.below(PEER_TICK.0));
         self.turn.timers.set(cluster.tick_at, Timer::Peers);
@@ -389,6 +400,7 @@ impl Shard {
         if std::mem::take(&mut cluster.must_register) {
             self.register_in_cluster();
         }
+        self.sample_latencies(paused.unwrap_or_default());
         self.advance_moves();
         self.complete_member_calls();
         if self.controller.is_some() {
@@ -403,6 +415,7 @@ impl Shard {
             self.publish_quorum_status();
             self.confirm_metadata();
             self.log_missing_nodes();
+            self.log_controller();
         }
         self.update_readable_sets();
     }
@@ -507,6 +520,7 @@ impl Shard {
             }
             PeerMessage::Joined => peers.has_joined(from),
             PeerMessage::Summary(summary) => cluster.on_summary(from, &summary),
+            PeerMessage::Latencies(report) => self.on_node_latencies(from, *report),
             PeerMessage::Request((token, part), request) => {
                 let local = self.turn.next_token(request.token_owner());
                 pending.on_received(local, Requester::Peer(from, token));
@@ -527,13 +541,18 @@ impl Shard {
         };
         let quorum = self.controller.as_mut().and_then(|it| it.quorum());
         cluster.replicate(&mut self.replicas, quorum, self.turn.now);
+        let mut has_stepped_down = false;
         for change in cluster.replicator.take_isr_changes() {
+            has_stepped_down |= matches!(change, IsrChange::StepDown { .. });
             let commands = vec![cluster.isr_command(change)];
             let call = Proposer::Replicas(change);
             self.requests.calls.propose(commands, call, &mut self.turn);
         }
         if cluster.replicator.has_relayed() || !cluster.relayed_repairs.is_empty() {
             self.send_relayed_frames();
+        }
+        if has_stepped_down {
+            self.replicas_changed();
         }
     }
 }

@@ -66,6 +66,7 @@ mod membership;
 mod quorum;
 mod relayed_links;
 mod shard_moves;
+mod slow_nodes;
 mod start;
 mod stop;
 mod tick;

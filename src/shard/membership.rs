@@ -21,6 +21,7 @@ use super::cluster::ClusterState;
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::controller::Controller;
+use super::slow_nodes::{log_condition, log_isr_shrinks};
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
@@ -42,8 +43,8 @@ impl Shard {
     /// Applies a membership change to the metadata, prepares client failover, and logs the change
     /// if this node leads the quorum.
     pub(super) fn apply_membership(&mut self, change: &Change, membership: &Membership) {
-        let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
-        let (leads, now) = (quorum.is_some_and(|it| it.leads()), self.turn.now.ticks);
+        let quorum = (self.controller.as_ref()).and_then(|it| Some(it.quorum_ref()?.leads()));
+        let (leads, now) = (quorum == Some(true), self.turn.now.ticks);
         if let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image())
             && let Some((node, event)) = MembershipEvent::of(metadata, membership)
         {
@@ -63,6 +64,14 @@ impl Shard {
             }
             if is_lost && contact.is_some_and(Contact::failed_silently) {
                 self.schedule_disconnects(node);
+            }
+        }
+        // Changes that a starting node catches up on are no news.
+        let is_news = quorum.is_some() && self.metadata.is_current;
+        if let Some(metadata) = self.metadata.image().filter(|_| is_news) {
+            (membership.condition.into_iter()).for_each(|it| log_condition(metadata, it));
+            if leads {
+                log_isr_shrinks(metadata, membership);
             }
         }
         self.metadata.copy_change(change);

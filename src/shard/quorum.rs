@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use thalweg_admin::InForce;
 use thalweg_admin::replicas::{PlacementContext, count};
+use thalweg_base::liveness::FENCING_DELAY_MAX;
 use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 use thalweg_cluster::growth::{Follower, STEADY};
 use thalweg_cluster::lineage::with_incarnation;
@@ -20,11 +21,11 @@ use thalweg_cluster::roles::Role;
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::voting::{QuorumView, Step, Voting};
 use thalweg_cluster::{
-    Command, INTERNAL_TOPICS, MIN_ISR_KEY, NodeState, Placement, QuorumLog, Replicas, SetKind,
-    Topic,
+    Command, INTERNAL_TOPICS, MIN_ISR_KEY, Metadata, NodeState, Placement, QuorumLog, Replicas,
+    SetKind, Topic,
 };
 use thalweg_log::Overrides;
-use thalweg_peers::{Liveness, Peers};
+use thalweg_peers::{Contact, Liveness, Peers};
 
 use super::cluster::ClusterState;
 use super::config::ShardConfig;
@@ -37,6 +38,9 @@ use super::metadata::quorum_status::QuorumStatus;
 /// With more learners the controller checks the voters once per change and tick, and not after each
 /// message: a check visits every node, and every node sends messages.
 const EAGERLY_CHECKED_LEARNERS_MAX: usize = 10;
+
+/// The interval between a sick controller's attempts to hand over. Each holds up its decisions.
+const HAND_OVER_INTERVAL: Span = Span::seconds(2);
 
 impl Shard {
     /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone
@@ -113,10 +117,7 @@ impl Shard {
         let Some(quorum) = controller.quorum().filter(|quorum| quorum.leads()) else {
             return false;
         };
-        let metadata = quorum.metadata();
-        let can_lead = |node: &NodeId| metadata.is_live(*node) && cluster.peers.is_linked(*node);
-        let voters = quorum.voters().voters.iter().copied().filter(can_lead);
-        let successor = voters.max_by_key(|node| (quorum.match_index(*node), Reverse(*node)));
+        let successor = best_successor(&cluster.peers, quorum, self.turn.now.ticks);
         if let Some(successor) = successor {
             quorum.hand_over(successor);
         }
@@ -212,7 +213,12 @@ impl Shard {
         }
         change_voters(cluster, quorum, now.ticks);
         finish_roster_changes(quorum, &mut cluster.peers, now.ticks);
-        let Some(fences) = fences(cluster, &mut self.metadata.timeouts, quorum, now) else {
+        let fences = fences(cluster, &mut self.metadata.timeouts, quorum, now);
+        let (metadata, node) = (quorum.metadata(), self.config.node);
+        if is_unfit(metadata, node) {
+            hand_over_if_due(cluster, quorum, now.ticks);
+        }
+        let Some(fences) = fences else {
             // An election now could choose a node that is dead.
             return;
         };
@@ -432,12 +438,62 @@ fn change_voters(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks)
     }
 }
 
+fn is_unfit(metadata: &Metadata, node: NodeId) -> bool {
+    metadata.is_slow(node) || metadata.is_demoted(node)
+}
+
+/// Returns the voter that should be the next controller: a healthy one with the longest log.
+fn best_successor(peers: &Peers, quorum: &QuorumLog, now: Ticks) -> Option<NodeId> {
+    let metadata = quorum.metadata();
+    let is_heard = |it: &Contact| it.link.is_some() && !it.is_silent(now);
+    let can_lead = |it: &NodeId| metadata.is_live(*it) && peers.contact(*it).is_some_and(is_heard);
+    let voters = quorum.voters().voters.iter().copied().filter(can_lead);
+    voters.max_by_key(|it| {
+        (
+            !is_unfit(metadata, *it),
+            quorum.match_index(*it),
+            Reverse(*it),
+        )
+    })
+}
+
+/// Passes the role of a controller that is sick or demoted to a healthy voter, if there is one.
+fn hand_over_if_due(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
+    let successor = best_successor(&cluster.peers, quorum, now);
+    let successor = successor.filter(|it| !is_unfit(quorum.metadata(), *it));
+    // A change that is in flight would wait for the election.
+    let is_settled = quorum.last() == quorum.metadata().version();
+    if let Some(successor) = successor.filter(|_| is_settled)
+        && now.since(cluster.handed_over_at) >= HAND_OVER_INTERVAL
+    {
+        cluster.handed_over_at = now;
+        quorum.hand_over(successor);
+    }
+}
+
+/// Returns true if the silence of these nodes may be this node's own fault, because all of its other
+/// links lose packets too.
+fn doubts_own_links(cluster: &ClusterState, silent: &[(NodeId, u64)], now: Ticks) -> bool {
+    let has_exited = |(node, process): &(NodeId, u64)| {
+        let contact = cluster.peers.contact(*node);
+        contact.is_none_or(|it| it.has_ended || it.process != *process)
+    };
+    let mut others = (cluster.peers.contacts())
+        .filter(|(node, it)| it.link.is_some() && silent.iter().all(|it| it.0 != *node))
+        .peekable();
+    !silent.is_empty()
+        && !silent.iter().any(has_exited)
+        && others.peek().is_some()
+        && others.all(|(node, _)| cluster.slow_nodes.monitor.has_lost_packets(node, now))
+        && !is_planted("a controller trusts its links")
+}
+
 /// Returns the commands that fence dead or silent incarnations, or `None` if fencing must wait
 /// until it is known whether other nodes failed too.
 fn fences(
     cluster: &mut ClusterState,
     timeouts: &mut Timeouts,
-    quorum: &QuorumLog,
+    quorum: &mut QuorumLog,
     now: Now,
 ) -> Option<Vec<Command>> {
     let (now, at) = (now.ticks, now.wall);
@@ -464,8 +520,13 @@ fn fences(
             Liveness::Failed => all.push((node, member.process)),
         }
     }
-    let must_wait = is_undecided && !all.is_empty();
+    let is_in_doubt = doubts_own_links(cluster, &all, now);
+    let must_wait = is_in_doubt || is_undecided && !all.is_empty();
     if timeouts.delays_fencing(must_wait, now) {
+        // Nodes that are all in doubt must not pass the role on for ever.
+        if is_in_doubt && now.since(leads_since) >= FENCING_DELAY_MAX {
+            hand_over_if_due(cluster, quorum, now);
+        }
         return None;
     }
     let command = |(index, (node, process)): (usize, &(NodeId, u64))| Command::FenceNode {

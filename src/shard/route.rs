@@ -88,6 +88,7 @@ impl Shard {
             Message::Failed => self.on_journal_failed(from),
             Message::Room(free_space) => self.on_free_space(from, free_space),
             Message::Troubled { is_so: is_offline } => self.on_storage_offline(from, is_offline),
+            Message::Latencies(report) => self.on_shard_latencies(from, *report),
             Message::Quorum(seen) => self.on_quorum_status(*seen),
             Message::Confirmed { version, at } => self.on_metadata_confirmed(version, at),
             Message::Drained => _ = self.lifecycle.drained.insert(from),

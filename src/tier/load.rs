@@ -337,7 +337,7 @@ impl Tiering {
 /// Returns whether the partition's records stay local until the metadata has noted its load. A
 /// later leader would otherwise take an empty listing for its first one.
 pub(super) fn awaits_note(metadata: &Metadata, id: TierId, loaded: &Loaded) -> bool {
-    let is_mixed = metadata.has_node_below(MetadataVersion::SpaceRequests);
+    let is_mixed = metadata.has_node_below(MetadataVersion::Release0_6);
     !is_mixed && !metadata.is_start_in_bucket(id, loaded.partition)
 }
 

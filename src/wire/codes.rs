@@ -16,6 +16,10 @@ pub const VOTE_REMOVED: i32 = 10_030;
 /// A Thalweg tagged field on a DescribeCluster broker: the node takes no replicas.
 pub const CORDONED: i32 = 10_040;
 
+/// A Thalweg tagged field on a DescribeCluster broker that is slow, demoted or stopped: its
+/// `Condition` as JSON.
+pub const CONDITION: i32 = 10_043;
+
 /// A Thalweg tagged field on a DescribeCluster broker: its number of shards, as an i16. It is sent
 /// only if the request has an empty field with this tag.
 pub const SHARD_COUNT: i32 = 10_041;

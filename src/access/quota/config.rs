@@ -160,14 +160,12 @@ impl Quotas {
                 let user = of_user.as_ref().map(|_| user);
                 (kind, user, of_client_id.as_ref().map(|_| client_id)).hash(&mut hasher);
                 // A token bucket keeps its debt as a time, which must not outlast its quota.
-                if kind == QuotaKind::ControllerMutationRate {
-                    value.0.hash(&mut hasher);
-                }
+                value.0.hash(&mut hasher);
                 // One percent of a thread is 10 ms per second.
                 let is_time = kind == QuotaKind::RequestPercentage;
                 limits.push(Limit {
                     kind,
-                    bucket: BucketId::new(kind, hasher.finish()),
+                    bucket: BucketId(hasher.finish()),
                     per_second: value.get() * if is_time { 1e7 } else { 1.0 },
                 });
             }

@@ -1,77 +1,32 @@
-//! Measures rates over eleven windows of one second, as Kafka does by default. Mutations use a
-//! token bucket instead (KIP-599), because one of them may be worth far more than these windows.
+//! Measures rates with token buckets. A client that exceeds its quota is paused after each request
+//! for as long as that request is worth, so its rate is even. Kafka's windows let it send ten
+//! seconds' worth at once, and then pause it for as long.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::config::{Limit, QuotaKind};
 use thalweg_base::{ShardId, Span, Ticks};
 
-const WINDOWS: usize = 11;
-const WINDOW: Span = Span::seconds(1);
-/// The time that the complete windows cover. A client may use this much of its quota at once.
-const FULL_WINDOWS: Span = Span(WINDOW.0 * (WINDOWS as u64 - 1));
-/// The capacity of a token bucket, as the time in which its quota fills it.
-const BURST: Span = Span(WINDOW.0 * WINDOWS as u64);
+/// The capacity of a bucket, as the time in which its quota fills it.
+const BURST: Span = Span::seconds(1);
+/// The same for mutations, as in Kafka (KIP-599).
+const MUTATIONS_BURST: Span = Span::seconds(11);
+/// The longest delay for `request_percentage`, as in Kafka.
+const REQUEST_DELAY_MAX: Span = Span::seconds(1);
 
 /// The most buckets per shard. Clients choose their ids, so further ones share one bucket per kind.
 const BUCKETS_MAX: usize = 100_000;
 
-/// The identity of a bucket: a hash of the quota's kind and of the names that share it.
+/// The identity of a bucket: a hash of the quota's kind and value, and of the names that share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub(super) u64);
 
-impl BucketId {
-    /// Marks a token bucket, so that another shard can record usage without knowing the quota.
-    const TOKENS: u64 = 1 << 63;
-
-    pub(super) fn new(kind: QuotaKind, hash: u64) -> Self {
-        match kind {
-            QuotaKind::ControllerMutationRate => Self(hash | Self::TOKENS),
-            _ => Self(hash & !Self::TOKENS),
-        }
-    }
-
-    fn has_tokens(self) -> bool {
-        self.0 & Self::TOKENS != 0
-    }
-}
-
-/// An amount that a shard has charged to a quota. For a token bucket it is the nanoseconds in which
-/// the quota replaces the tokens.
+/// What a shard has charged to a quota, as the nanoseconds in which the quota allows that much.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaUsage {
     pub shard: ShardId,
     pub bucket: BucketId,
     pub amount: u64,
-}
-
-#[derive(Debug, Default)]
-struct Bucket {
-    /// The amounts, indexed by window number modulo `WINDOWS`.
-    amounts: [u64; WINDOWS],
-    /// The number of the newest window.
-    newest: u64,
-    /// When a token bucket is full again. Such a bucket has no amounts.
-    full_at: Ticks,
-}
-
-impl Bucket {
-    fn total(&self, now: Ticks) -> u64 {
-        let age = (now.0 / WINDOW.0).saturating_sub(self.newest);
-        let kept = (WINDOWS as u64).saturating_sub(age).min(self.newest + 1);
-        let amounts = (0..kept).map(|back| self.amounts[(self.newest - back) as usize % WINDOWS]);
-        amounts.fold(0, u64::saturating_add)
-    }
-
-    fn add(&mut self, amount: u64, now: Ticks) {
-        let window = (now.0 / WINDOW.0).max(self.newest);
-        for expired in (self.newest + 1..=window).take(WINDOWS) {
-            self.amounts[expired as usize % WINDOWS] = 0;
-        }
-        self.newest = window;
-        let current = &mut self.amounts[window as usize % WINDOWS];
-        *current = current.saturating_add(amount);
-    }
 }
 
 /// One shard's view of what the clients of its node have used.
@@ -80,7 +35,8 @@ impl Bucket {
 /// a client on one. The shards exchange their usage through `take_unreported` and `add_remote`.
 #[derive(Debug, Default)]
 pub struct Meter {
-    buckets: HashMap<BucketId, Bucket>,
+    /// When each bucket is full again.
+    buckets: HashMap<BucketId, Ticks>,
     unreported: BTreeMap<BucketId, u64>,
 }
 
@@ -88,10 +44,12 @@ impl Meter {
     /// Records usage, and returns how long the client must now be throttled.
     pub fn charge(&mut self, limit: Limit, amount: u64, now: Ticks) -> Span {
         let id = self.bucket_of(limit);
-        let amount = match id.has_tokens() {
-            true => earned_in(limit, amount).0,
-            false => amount,
-        };
+        let mut amount = earned_in(limit, amount).0;
+        if limit.kind == QuotaKind::RequestPercentage {
+            // A debt that the delays cannot repay would grow without a limit.
+            let debt_max = BURST.0 + REQUEST_DELAY_MAX.0;
+            amount = amount.min(debt_max.saturating_sub(self.debt(id, now).0));
+        }
         self.add(id, amount, now);
         let unreported = self.unreported.entry(id).or_default();
         *unreported = unreported.saturating_add(amount);
@@ -100,17 +58,17 @@ impl Meter {
 
     /// Returns the time after which the measured rate would be down to the quota.
     pub fn delay(&self, limit: Limit, now: Ticks) -> Span {
-        let bucket = self.buckets.get(&self.bucket_of(limit));
-        if limit.bucket.has_tokens() {
-            let refill = bucket.map_or(0, |bucket| bucket.full_at.since(now).0);
-            return Span(refill.saturating_sub(BURST.0));
-        }
-        let used = earned_in(limit, bucket.map_or(0, |bucket| bucket.total(now)));
-        let delay = Span(used.0.saturating_sub(FULL_WINDOWS.0 + now.0 % WINDOW.0));
+        let debt = self.debt(self.bucket_of(limit), now);
+        let beyond = |burst: Span| Span(debt.0.saturating_sub(burst.0));
         match limit.kind {
-            QuotaKind::RequestPercentage => delay.min(WINDOW),
-            _ => delay,
+            QuotaKind::ControllerMutationRate => beyond(MUTATIONS_BURST),
+            QuotaKind::RequestPercentage => beyond(BURST).min(REQUEST_DELAY_MAX),
+            _ => beyond(BURST),
         }
+    }
+
+    fn debt(&self, id: BucketId, now: Ticks) -> Span {
+        self.buckets.get(&id).map_or(Span(0), |it| it.since(now))
     }
 
     /// Returns the usage since the last call, for the other shards.
@@ -125,25 +83,21 @@ impl Meter {
         }
     }
 
-    /// Forgets the buckets that were not used within the measured time, and full token buckets.
+    /// Forgets the full buckets.
     pub fn expire(&mut self, now: Ticks) {
-        (self.buckets).retain(|_, bucket| bucket.total(now) > 0 || bucket.full_at > now);
+        self.buckets.retain(|_, full_at| *full_at > now);
     }
 
     fn add(&mut self, id: BucketId, amount: u64, now: Ticks) {
-        let bucket = self.buckets.entry(id).or_default();
-        if id.has_tokens() {
-            bucket.full_at = Ticks(bucket.full_at.max(now).0.saturating_add(amount));
-        } else {
-            bucket.add(amount, now);
-        }
+        let full_at = self.buckets.entry(id).or_default();
+        *full_at = Ticks(now.max(*full_at).0.saturating_add(amount));
     }
 
     fn bucket_of(&self, limit: Limit) -> BucketId {
         if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&limit.bucket) {
             return limit.bucket;
         }
-        BucketId::new(limit.kind, limit.kind as u64)
+        BucketId(limit.kind as u64)
     }
 }
 
@@ -163,23 +117,12 @@ mod tests {
     };
 
     #[test]
-    fn a_burst_of_ten_seconds_is_free_and_the_excess_is_waited_off() {
+    fn a_burst_of_one_second_is_free_and_the_excess_is_waited_off() {
         let (mut meter, now) = (Meter::default(), Ticks(0));
 
-        assert_eq!(meter.charge(LIMIT, 10_000, now), Span(0));
+        assert_eq!(meter.charge(LIMIT, 1_000, now), Span(0));
         assert_eq!(meter.charge(LIMIT, 2_000, now), Span::seconds(2));
-        assert_eq!(meter.delay(LIMIT, now + Span::seconds(11)), Span(0));
-    }
-
-    #[test]
-    fn a_client_that_waits_as_instructed_gets_its_quota() {
-        let (mut meter, mut now, mut sent) = (Meter::default(), Ticks(0), 0);
-        while now < Ticks(0) + Span::seconds(600) {
-            sent += 100;
-            now = now + meter.charge(LIMIT, 100, now) + Span::millis(1);
-        }
-
-        assert!((570_000..=630_000).contains(&sent), "{sent}");
+        assert_eq!(meter.delay(LIMIT, now + Span::seconds(2)), Span(0));
     }
 
     #[test]
@@ -192,8 +135,9 @@ mod tests {
             other.add_remote(id, amount, now);
         }
 
-        assert_eq!(other.delay(LIMIT, now), Span::seconds(2));
-        assert_eq!(other.take_unreported(), [(LIMIT.bucket, 6_000)]);
+        assert_eq!(other.delay(LIMIT, now), Span::seconds(11));
+        let unreported = other.take_unreported();
+        assert_eq!(unreported, [(LIMIT.bucket, Span::seconds(6).0)]);
     }
 
     #[test]
@@ -201,7 +145,7 @@ mod tests {
         let kind = QuotaKind::ControllerMutationRate;
         let limit = Limit {
             kind,
-            bucket: BucketId::new(kind, 77),
+            bucket: BucketId(77),
             per_second: 2.0,
         };
         let at = |seconds| Ticks(0) + Span::seconds(seconds);
@@ -230,9 +174,9 @@ mod tests {
             meter.charge(Limit { bucket, ..LIMIT }, 1_000, now)
         });
 
-        assert_eq!(delays.max(), Some(Span::seconds(10)));
+        assert_eq!(delays.max(), Some(Span::seconds(19)));
         assert_eq!(meter.buckets.len(), BUCKETS_MAX + 1);
-        meter.expire(now + Span::seconds(11));
+        meter.expire(now + Span::seconds(20));
         assert!(meter.buckets.is_empty());
     }
 }

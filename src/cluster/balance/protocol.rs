@@ -18,6 +18,9 @@ pub enum BalanceRequest {
     Start,
     Cordon(NodeId),
     Uncordon(NodeId),
+    /// From a client. The node that gets this or the next proposes a `ConditionCommand`.
+    Demote(NodeId),
+    Promote(NodeId),
     /// From the controller: returns the sizes of the partitions that a shard leads.
     Sizes {
         shard: ShardId,

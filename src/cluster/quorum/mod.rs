@@ -31,14 +31,17 @@ use self::storage::RaftStorage;
 use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
-use thalweg_base::NodeId;
 use thalweg_base::liveness::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use thalweg_base::scale::Limit;
+use thalweg_base::{NodeId, is_planted};
 
 /// After the leader is known to have exited, a node runs this many pre-vote rounds with each tick
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;
 const FAST_TICK: usize = 4;
+/// The election timeout doubles with each term that ends without a leader, up to 4.8 s. A vote
+/// needs two flushes in a row, which can take longer than the first timeout on saturated disks.
+const ELECTION_DOUBLINGS_MAX: u32 = 3;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
@@ -95,8 +98,10 @@ pub enum MessageError {
 pub struct Quorum {
     local_node: NodeId,
     node: RawNode<RaftStorage>,
-    /// Responses that wait until their step is durable, with the step's number.
-    held_responses: VecDeque<(u64, Messages)>,
+    /// Responses that wait until their step is durable, with the step's number and term.
+    held_responses: VecDeque<(u64, u64, Messages)>,
+    durable_term: u64,
+    elections: Elections,
     /// The index of the last entry returned to the caller as committed.
     applied: u64,
     /// The remaining pre-vote rounds with a shortened election timeout.
@@ -106,6 +111,25 @@ pub struct Quorum {
     vote_guard: VoteGuard,
     longest: LongestLog,
     retention: Retention,
+}
+
+/// The elections since this node last knew a leader.
+#[derive(Debug, Default)]
+struct Elections {
+    /// The term at the last tick, and how often it has changed.
+    term: u64,
+    rounds: u32,
+    ticks: u32,
+}
+
+impl Elections {
+    /// Returns whether a tick of a node without a leader counts towards its election timeout.
+    fn counts_tick(&mut self, term: u64) -> bool {
+        self.rounds += u32::from(std::mem::replace(&mut self.term, term) != term);
+        self.ticks = self.ticks.wrapping_add(1);
+        let doublings = self.rounds.saturating_sub(1).min(ELECTION_DOUBLINGS_MAX);
+        self.ticks.is_multiple_of(1 << doublings)
+    }
 }
 
 impl Quorum {
@@ -126,6 +150,7 @@ impl Quorum {
         };
         let is_alone = storage.voters.all().eq([local_node]);
         let vote_guard = VoteGuard::new(storage.hard.term, local_node, &storage.voters);
+        let durable_term = storage.hard.term;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&config, storage, &logger).expect("the Raft config is valid");
         if is_alone {
@@ -136,6 +161,11 @@ impl Quorum {
             local_node,
             node,
             held_responses: VecDeque::new(),
+            durable_term,
+            elections: Elections {
+                term: durable_term,
+                ..Elections::default()
+            },
             applied,
             fast_attempts: 0,
             deferred_pre_vote: None,
@@ -154,6 +184,10 @@ impl Quorum {
         let raft = &mut self.node.raft;
         if raft.leader_id != raft::INVALID_ID {
             self.fast_attempts = 0;
+            (self.elections.term, self.elections.rounds) = (raft.term, 0);
+        } else if !self.elections.counts_tick(raft.term) || self.durable_term < raft.term {
+            // No other node has got this one's vote or request before it is flushed.
+            return;
         }
         if self.fast_attempts > 0 && raft.state != StateRole::Candidate {
             raft.election_elapsed += FAST_TICK - 1;
@@ -362,7 +396,11 @@ impl Quorum {
             messages: encoded(&ready.take_messages()),
             ..Step::default()
         };
-        let later = ready.take_persisted_messages();
+        let mut later = ready.take_persisted_messages();
+        if self.durable_term == self.term() && !is_planted("heartbeats wait for the disk") {
+            let early = Vec::from_iter(later.extract_if(.., |it| claims_only_term(it)));
+            step.messages.extend(encoded(&early));
+        }
         let entries = ready.take_entries();
         let must_sync = ready.must_sync();
         let store = self.node.mut_store();
@@ -391,7 +429,7 @@ impl Quorum {
         step.committed = self.take_committed();
         self.note_applied();
         self.held_responses
-            .push_back((step.number, encoded(&later)));
+            .push_back((step.number, self.term(), encoded(&later)));
         // Two joining voters cannot catch up by a snapshot, and nothing commits without them.
         if self.voters().joining.is_none() {
             let spare = self.retention.discardable(self.applied);
@@ -441,10 +479,8 @@ impl Quorum {
         self.node.on_persist_ready(number);
         self.note_applied();
         let mut messages = Vec::new();
-        while let Some((_, later)) = self
-            .held_responses
-            .pop_front_if(|(step, _)| *step <= number)
-        {
+        while let Some((_, term, later)) = self.held_responses.pop_front_if(|it| it.0 <= number) {
+            self.durable_term = term;
             messages.extend(later);
         }
         messages
@@ -489,6 +525,18 @@ impl Quorum {
         snapshot.data = data.into();
         store.snapshot = Some(snapshot);
     }
+}
+
+/// Returns true for a message that promises nothing about the sender's log or vote. It need not
+/// wait for a flush, so a saturated disk does not cost the leader its quorum.
+fn claims_only_term(message: &Message) -> bool {
+    use MessageType::{MsgHeartbeatResponse, MsgRequestPreVote, MsgRequestPreVoteResponse};
+    let kinds = [
+        MsgHeartbeatResponse,
+        MsgRequestPreVote,
+        MsgRequestPreVoteResponse,
+    ];
+    kinds.contains(&message.get_msg_type())
 }
 
 fn to_committed(entry: &Entry) -> CommittedEntry {

@@ -258,6 +258,7 @@ impl Writer {
                 if let Some(times) = &mut self.flush_times {
                     times.on_written(now.since(began), durable);
                 }
+                self.speed.on_done(length, began, now);
                 if length.as_usize() <= PACED_BYTES_MAX {
                     self.pacer.on_written(began, now);
                 }
@@ -271,6 +272,7 @@ impl Writer {
                 if let Some(times) = &mut self.flush_times {
                     times.on_flushed(now.since(began));
                 }
+                self.speed.on_done(ByteCount(0), began, now);
                 self.appender.flushed_by(ticket);
             }
             Purpose::Superblock { version } if count.0 == UNIT as u64 => {
@@ -304,6 +306,15 @@ impl Writer {
         );
         self.failure.get_or_insert(error);
     }
+}
+
+/// Returns when the oldest pending write or flush of a group began.
+pub(super) fn oldest_write(writer: &Writer) -> Option<Ticks> {
+    let began = writer.in_flight.values().filter_map(|it| match it {
+        Purpose::Group { began, .. } | Purpose::Flush { began } => Some(*began),
+        Purpose::Superblock { .. } | Purpose::Footer { .. } => None,
+    });
+    began.min()
 }
 
 fn short_write(file: FileId, at: Position) -> DiskError {

@@ -12,6 +12,7 @@
 //! dead bytes, and `catch_up` takes the checkpoints without which they cannot be reclaimed.
 //! `reserve` divides the last space of a full disk.
 
+pub mod backlog;
 pub mod buffer;
 pub mod checkpoint;
 pub mod pressure;

@@ -15,6 +15,7 @@ use thalweg_base::{ByteCount, IdMap, Now, Position, Span, Ticks};
 use thalweg_runtime::{BlockPool, DiskError, FileId, Ticket};
 
 use super::appender::{Appender, AppenderConfig, Fit};
+use super::backlog::DeviceSpeed;
 use super::buffer::{CopyNumber, WriteBuffer};
 use super::checkpoint::Checkpoints;
 use super::flush_times::FlushTimes;
@@ -97,6 +98,7 @@ pub struct Writer {
     /// The write buffer, if enabled. Without it, relaxed entries wait for their group's write.
     pub relaxed: Option<Relaxed>,
     pub pacer: Pacer,
+    pub speed: DeviceSpeed,
     pub scheduler: Scheduler,
     pub checkpoints: Checkpoints,
     pub(super) footers: Footers,
@@ -165,6 +167,7 @@ impl Writer {
             ),
             relaxed: None,
             pacer: Pacer::default(),
+            speed: DeviceSpeed::default(),
             scheduler: Scheduler::new(pool.clone()),
             checkpoints,
             footers: Footers::new(start.footers_due),

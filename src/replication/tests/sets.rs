@@ -122,6 +122,7 @@ impl Cluster {
             gone_at: None,
             lost: Vec::new(),
             flushed: Vec::new(),
+            condition: None,
         }));
         next.apply_change(&Change { version, kind });
         self.versions.push(next);

@@ -11,6 +11,7 @@ use super::corruption::Corruption;
 use super::directory::SimDirectory;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::file::{Pending, SECTOR_BYTES, SimFile};
+use super::slowness::DiskSpeed;
 use super::write_buffer::CachedFile;
 use crate::block::{Block, BlockPool};
 use crate::disk::{DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
@@ -35,6 +36,9 @@ pub struct SimDisk {
     write_buffer: Option<CachedFile>,
     in_flight: BTreeMap<Ticket, InFlight>,
     pub(super) faults: DiskFaults,
+    pub speed: Option<DiskSpeed>,
+    /// When a disk with a `speed` has done all operations so far.
+    free_at: Ticks,
     plant: Option<Plant>,
     /// The random stream for latencies.
     latency_rng: Random,
@@ -67,6 +71,8 @@ impl SimDisk {
             in_flight: BTreeMap::new(),
             faults,
             plant: None,
+            speed: None,
+            free_at: Ticks(0),
             latency_rng: seeds.fork(1),
             fault_rng: seeds.fork(2),
             crash_rng: seeds.fork(3),
@@ -156,6 +162,9 @@ impl SimDisk {
         // A write to the page cache does not wait for the device, but may for its file system.
         if self.is_cached_write(ticket) && !is_slow {
             span = span.min(CACHED_WRITE_MAX.0);
+        } else if let Some(speed) = self.speed {
+            self.free_at = speed.done_at(&self.in_flight[&ticket].op, self.free_at.max(now));
+            return self.free_at + Span(span);
         }
         now + Span(span)
     }

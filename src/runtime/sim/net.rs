@@ -14,6 +14,7 @@ use tracing::debug_span;
 use super::earliest::Earliest;
 use super::network::Packet;
 use super::queue::EventQueue;
+use super::slowness::LinkLoss;
 use super::world::{Notice, START, SocketId, World};
 use crate::event::DialRefusal;
 use crate::machine::Machine;
@@ -55,6 +56,8 @@ struct Flow {
     unacked_since: Option<Ticks>,
     /// When the link has transmitted all that was sent so far.
     transmitted_at: Ticks,
+    /// The time of the last write on a lossy link.
+    sent_at: Ticks,
 }
 
 /// A scheduled network event.
@@ -92,6 +95,8 @@ pub struct Net<M: Machine> {
     cuts: BTreeSet<(usize, usize)>,
     /// Link speeds by (sender, receiver). Other links have only the `delay_max` latency.
     speeds: BTreeMap<(usize, usize), LinkSpeed>,
+    /// The lossy links, by (sender, receiver).
+    pub losses: BTreeMap<(usize, usize), LinkLoss>,
     queue: EventQueue<NetEvent>,
     rng: Random,
     /// The longest that a packet takes from one world to another.
@@ -121,6 +126,7 @@ impl<M: Machine> Net<M> {
             blocked: BTreeSet::new(),
             cuts: BTreeSet::new(),
             speeds: BTreeMap::new(),
+            losses: BTreeMap::new(),
             queue: EventQueue::new(),
             rng: Random::with_seed(seed).fork(7),
             delay_max: Span::micros(200),
@@ -350,6 +356,7 @@ impl<M: Machine> Net<M> {
                 is_finished: false,
                 unacked_since: None,
                 transmitted_at: Ticks(0),
+                sent_at: Ticks(0),
             };
             self.flows.insert(from, flow);
         }
@@ -424,10 +431,17 @@ impl<M: Machine> Net<M> {
     }
 
     fn enqueue(&mut self, from: End, packet: Packet) {
-        let time = self.transmit(from, &packet).unwrap_or(self.now) + self.delay();
+        let mut time = self.transmit(from, &packet).unwrap_or(self.now) + self.delay();
         let Some(flow) = self.flows.get_mut(&from) else {
             return;
         };
+        if let (Packet::Bytes(bytes), Some(loss)) = (&packet, self.losses.get(&(from.0, flow.to.0)))
+        {
+            let idle = self
+                .now
+                .since(std::mem::replace(&mut flow.sent_at, self.now));
+            time = time + loss.delay(bytes.len(), idle < Span::millis(20), &mut self.rng);
+        }
         let last = flow.packets.back().map_or(time, |(last, _)| *last);
         let time = time.max(last);
         if let Packet::Bytes(bytes) = &packet {

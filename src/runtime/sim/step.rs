@@ -68,6 +68,9 @@ impl<M: Machine> World<M> {
 
     fn turn(&mut self, slot: usize) -> Option<Notice> {
         let core = slot % self.core_free_at.len();
+        if let Some(stalls) = self.throttle {
+            self.core_free_at[core] = self.core_free_at[core].max(stalls.end(self.now));
+        }
         if self.core_free_at[core] > self.now {
             // Another shard of this core had its turn first.
             self.schedule(self.core_free_at[core], Due::Turn(slot));

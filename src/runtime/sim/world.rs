@@ -132,6 +132,8 @@ impl<M: Machine> ShardSlot<M> {
 pub struct World<M: Machine> {
     pub(super) now: Ticks,
     wall_base: i64,
+    /// The times at which the process is not run, as under a CPU quota.
+    pub throttle: Option<super::slowness::Stalls>,
     /// Whether the simulated kernel reports the wall clock as synchronised.
     pub is_clock_synchronised: bool,
     /// How far this process's monotonic clock is ahead of the world's.
@@ -226,6 +228,7 @@ impl<M: Machine> World<M> {
             plant: None,
             last_received: Bytes::new(),
             pool: BlockPool::default(),
+            throttle: None,
             latency_rng: seeds.fork(2),
             network_rng: seeds.fork(3),
             bug_rng: seeds.fork(4),

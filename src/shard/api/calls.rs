@@ -313,6 +313,9 @@ impl Shard {
                     && outcomes.iter().any(Result::is_err)
                 {
                     cluster.replicator.on_isr_change_rejected(change);
+                    if matches!(change, IsrChange::StepDown { .. }) {
+                        self.replicas_changed();
+                    }
                 }
             }
             Proposer::ShardSwitch => self.on_shard_switch_decided(&outcomes),

@@ -121,15 +121,22 @@ impl Clients {
     }
 
     /// Returns a connection's next complete frame, within its budget for this turn. `is_busy` means
-    /// that the shard has too many calls in flight.
+    /// that the shard has too many calls in flight. The connection's requests in flight may have
+    /// `bytes_max`, so that one producer's backlog does not hold up the others for long.
     #[inline]
-    pub fn next_frame(&mut self, id: ConnectionId, is_busy: bool, now: Ticks) -> Option<Frame> {
+    pub fn next_frame(
+        &mut self,
+        id: ConnectionId,
+        (is_busy, bytes_max): (bool, usize),
+        now: Ticks,
+    ) -> Option<Frame> {
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());
         let connection = self.connections.open_mut(id)?;
         if is_busy {
             self.paused.insert(id);
         }
-        match may_decode(connection, turn, is_busy) {
+        let is_ahead = connection.in_flight() * connection.request_bytes > bytes_max;
+        match may_decode(connection, turn, is_busy || is_ahead) {
             Decode::Now if !is_full => {}
             Decode::Now | Decode::NextTurn => {
                 self.connections.make_runnable(id);
@@ -141,6 +148,7 @@ impl Clients {
             NextFrame::Complete(bytes) => {
                 connection.turn_requests += 1;
                 connection.turn_bytes += bytes.len();
+                connection.request_bytes = bytes.len();
                 self.budget.bytes += bytes.len();
                 self.budget.requests += 1;
                 connection.note_request(now);

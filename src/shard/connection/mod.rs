@@ -95,6 +95,8 @@ pub struct Connection {
     pub turn: u64,
     pub turn_requests: usize,
     pub turn_bytes: usize,
+    /// The size of the last request, which stands for that of the others in flight.
+    pub request_bytes: usize,
     /// The deadline for closing the connection after its listener was closed.
     close_at: Option<Ticks>,
     /// The time at which the connection was accepted or admitted.
@@ -214,6 +216,7 @@ impl Connection {
             turn: 0,
             turn_requests: 0,
             turn_bytes: 0,
+            request_bytes: 0,
             close_at: None,
             opened: now,
             last_active: None,

@@ -124,6 +124,8 @@ pub enum Message {
     Room(Option<u8>),
     /// Whether the sender's journal refuses writes. Sent to shard 0, or to all if standalone.
     Troubled { is_so: bool },
+    /// What the sender has observed of its peers and its disk. Sent to shard 0.
+    Latencies(Box<thalweg_cluster::slow_nodes::LatencyReport>),
     /// The status of the metadata quorum, broadcast by shard 0.
     Quorum(Box<QuorumStatus>),
     /// No metadata newer than `version` was in effect before `at`. Broadcast by shard 0.

@@ -6,6 +6,7 @@
 //! remaining nodes reports its local view.
 
 use crate::machine::Shard;
+use thalweg_base::condition::SlowCause;
 use thalweg_base::{Metric, NodeId, Reading};
 use thalweg_cluster::{Metadata, ReplicaSet};
 
@@ -52,6 +53,41 @@ static FENCED: Metric = Metric::gauge(
     "thalweg_fenced_brokers",
     "Nodes that are missing, reported by the controller or by a node without a majority.",
 );
+
+static SLOW_DISK: Metric = Metric::gauge(
+    "thalweg_node_slow_disk",
+    "1: the node is much slower than the others, probably because of its disk.",
+)
+.by(&["node"]);
+static SLOW_PROCESS: Metric = Metric::gauge(
+    "thalweg_node_slow_process",
+    "1: the node is much slower than the others, probably because its process is paused.",
+)
+.by(&["node"]);
+static SLOW_NETWORK: Metric = Metric::gauge(
+    "thalweg_node_slow_network",
+    "1: the node is much slower than the others, probably because of its network.",
+)
+.by(&["node"]);
+static DEMOTED: Metric = Metric::gauge(
+    "thalweg_node_demoted",
+    "1: the node is demoted. The controller reports this and the slow nodes.",
+)
+.by(&["node"]);
+
+/// Appends the conditions of all nodes.
+fn condition_readings(metadata: &Metadata, out: &mut Vec<Reading>) {
+    for (node, _) in metadata.nodes() {
+        let condition = metadata.condition(node);
+        let states = [
+            (&SLOW_DISK, condition.slow == Some(SlowCause::Disk)),
+            (&SLOW_PROCESS, condition.slow == Some(SlowCause::Process)),
+            (&SLOW_NETWORK, condition.slow == Some(SlowCause::Network)),
+            (&DEMOTED, condition.demoted_by.is_some()),
+        ];
+        out.extend(states.map(|it| it.0.whole(node.broker_id().to_string(), it.1.into())));
+    }
+}
 
 /// Counts of the partitions that this shard leads.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -130,6 +166,9 @@ impl Shard {
             whole(&CONTROLLER, leads.into());
             whole(&OFFLINE, offline.unwrap_or(0));
             whole(&FENCED, if reports { missing.count() as u32 } else { 0 });
+            if reports {
+                condition_readings(image, out);
+            }
         }
         out.push(Reading::whole(
             &TRUNCATED,

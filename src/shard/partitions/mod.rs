@@ -78,6 +78,7 @@ pub struct ReplicaManager {
     /// Whether the journal rejected a batch as busy and no disk operation has completed since. An
     /// earlier retry would fail, and is expensive: some batches are decompressed first.
     journal_is_busy: bool,
+    backlog: thalweg_journal::BacklogShare,
     /// Requests whose record validation takes several turns, and later requests of the same
     /// connections. Only the first makes progress; other connections overtake them.
     long_checks: VecDeque<produce::PendingProduce>,
@@ -155,6 +156,7 @@ impl ReplicaManager {
             spare_parts: Vec::new(),
             has_more_to_stage: false,
             journal_is_busy: false,
+            backlog: Default::default(),
             long_checks: VecDeque::new(),
             checks_are_due: false,
             unverified: Unverified::default(),

@@ -167,7 +167,13 @@ impl ReplicaManager {
                 return None;
             }
             let token = (pending.wait != AckWait::Nothing).then(|| self.acks.next_token());
-            let appended = self.append_in_order(&part, &mut pending.check, token, now);
+            let appended = match self
+                .backlog
+                .admits(&self.journal, || part.batch.bytes.len())
+            {
+                true => self.append_in_order(&part, &mut pending.check, token, now),
+                false => Err(JournalError::Busy.into()),
+            };
             if let Err(LogError::Journal(JournalError::Busy)) = appended {
                 self.journal_is_busy = true;
                 pending.parts.push_front(part);

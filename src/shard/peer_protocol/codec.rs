@@ -17,6 +17,7 @@ use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_cluster::Uuid;
+use thalweg_cluster::slow_nodes::LatencyReport;
 use thalweg_journal::{Generation, StreamId};
 use thalweg_peers::kind::*;
 use thalweg_replication::Frame;
@@ -41,6 +42,8 @@ pub enum PeerMessage {
     Joined,
     /// What the sender's console shares with the other nodes. Only a console decodes it.
     Summary(Bytes),
+    /// What the sender has observed, for the controller.
+    Latencies(Box<LatencyReport>),
     Request(RequestId, PeerRequest),
     Response(RequestId, PeerResponse),
 }
@@ -77,6 +80,7 @@ impl PeerMessage {
             Self::Raft(message) => vec![Bytes::from_static(&[RAFT]), message],
             Self::Joined => vec![Bytes::from_static(&[JOINED])],
             Self::Summary(summary) => vec![Bytes::from_static(&[SUMMARY]), summary],
+            Self::Latencies(it) => vec![Bytes::from_static(&[LATENCIES]), it.encode().into()],
             Self::Request(id, request) => vec![encode_request(id, &request).into()],
             Self::Response(id, response) => vec![encode_response(id, &response).into()],
         }
@@ -96,6 +100,7 @@ impl PeerMessage {
             },
             RAFT => Self::Raft(frame.slice(1..)),
             JOINED => Self::Joined,
+            LATENCIES => Self::Latencies(LatencyReport::decode(body).ok_or(MalformedFrame)?.into()),
             SUMMARY if body.len() > SUMMARY_BYTES_MAX.as_usize() => return Err(MalformedFrame),
             SUMMARY => Self::Summary(frame.slice(1..)),
             BALANCE_RESPONSE | MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE

@@ -58,7 +58,10 @@ impl Status {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         if self.has_no_controller {
-            let remedy = || Some("Start a majority of the nodes.".to_owned());
+            let remedy = || match self.nodes.values().all(|it| it.is_up) {
+                true => Some("Check the voters' disks, and the links between them.".to_owned()),
+                false => Some("Start a majority of the nodes.".to_owned()),
+            };
             findings.push(Finding {
                 message: "there is no controller".to_owned(),
                 is_outage: true,
@@ -72,6 +75,7 @@ impl Status {
             });
         }
         findings.extend(self.nodes.values().filter_map(|it| self.finding_of(it)));
+        findings.extend(self.condition_findings());
         findings.extend(self.fault_findings());
         if self.under_min_isr > 0 {
             let count = self.under_min_isr;
@@ -112,12 +116,18 @@ impl Status {
                      cannot connect.";
         let disk = "See the node's log: its disk is full, has failed or hangs.";
         let shards = self.shards_remedy(node);
-        let [start, disk] = [start, disk].map(|remedy| match &node.replacement {
-            Some(replacement) => format!("{remedy} {}", replacement.text),
-            None => remedy.to_owned(),
-        });
+        let [start, restart, disk] =
+            [start, "Start the node.", disk].map(|remedy| match &node.replacement {
+                Some(replacement) => format!("{remedy} {}", replacement.text),
+                None => remedy.to_owned(),
+            });
         let faults = [
             (node.is_empty, "has an empty disk", None),
+            (
+                node.condition.is_stopped,
+                "is stopped",
+                Some(restart.as_str()),
+            ),
             (!node.is_up, "is missing", Some(start.as_str())),
             (node.is_unreachable, "does not answer clients", None),
             (

@@ -1,6 +1,7 @@
 //! A cluster's status: live and missing nodes, the controller, under-replicated partitions, and
 //! which nodes are safe to stop.
 
+mod conditions;
 mod copies;
 mod disk_retention;
 mod disks;
@@ -21,11 +22,12 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use thalweg_base::NodeId;
+use thalweg_base::condition::Condition;
 use thalweg_base::roles::{Role, STEADY};
 use thalweg_base::table::Table;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{
-    BROKER_ONLY, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
+    BROKER_ONLY, CONDITION, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
 };
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::disk_use::{DiskUse, Fault};
@@ -155,7 +157,10 @@ struct Node {
     holds: Option<holds::Holds>,
     /// What happens to the replicas of a node that is down or has offline storage, if known.
     replacement: Option<replacement::Replacement>,
+    condition: Condition,
     leads: usize,
+    /// How many of those partitions have another replica in sync that is not demoted.
+    transferable: usize,
     replicas: usize,
     in_sync: usize,
     /// The number of partitions that would be under min ISR or offline without this node.
@@ -179,6 +184,9 @@ impl Node {
             "has_vote": !self.is_observer,
             "is_empty": self.is_empty,
             "is_cordoned": self.is_cordoned,
+            "is_stopped": self.condition.is_stopped,
+            "slow_cause": self.condition.slow,
+            "demoted_by": self.condition.demoted_by,
             "shards_needed": self.shards_needed,
             "missing_since_ms": self.missing_since,
             "leads": self.leads,
@@ -193,7 +201,12 @@ impl Node {
 
     fn state(&self) -> String {
         let since = self.missing_since.map(Timestamp::from_millisecond);
-        match (self.is_up, since) {
+        let down = if self.condition.is_stopped {
+            "stopped"
+        } else {
+            "missing"
+        };
+        let state = match (self.is_up, since) {
             _ if self.is_disk_full => "up, its disk is full".to_owned(),
             _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
@@ -203,9 +216,10 @@ impl Node {
             (true, _) if self.is_observer => "up, without a vote".to_owned(),
             (true, _) => "up".to_owned(),
             // Second precision is enough to find the event in a log.
-            (false, Some(Ok(since))) => format!("missing since {since:.0}"),
-            (false, _) => "missing".to_owned(),
-        }
+            (false, Some(Ok(since))) => format!("{down} since {since:.0}"),
+            (false, _) => down.to_owned(),
+        };
+        (self.condition_text()).map_or(state.clone(), |it| format!("{state}, {it}"))
     }
 }
 
@@ -297,8 +311,10 @@ impl Status {
         for broker in brokers {
             let tags = &broker.unknown_tagged_fields;
             let needed = tags.get(&SHARDS_NEEDED).and_then(|it| it.first_chunk());
+            let condition = (tags.get(&CONDITION)).and_then(|it| serde_json::from_slice(it).ok());
             let node = Node {
                 id: broker.broker_id.0,
+                condition: condition.unwrap_or_default(),
                 address: format!("{}:{}", broker.host, broker.port),
                 rack: broker.rack.as_ref().map(ToString::to_string),
                 role: role_of(broker),
@@ -322,6 +338,13 @@ impl Status {
             status.under_replicated += usize::from(in_sync < all);
             let is_below = in_sync < minimum || partition.leader_id.0 < 0;
             status.under_min_isr += usize::from(is_below);
+            let has_successor = partition.isr_nodes.iter().any(|id| {
+                let node = status
+                    .nodes
+                    .get(&id.0)
+                    .filter(|_| *id != partition.leader_id);
+                node.is_some_and(|it| it.is_up && it.condition.demoted_by.is_none())
+            });
             for id in &partition.replica_nodes {
                 let Some(node) = status.nodes.get_mut(&id.0) else {
                     continue;
@@ -330,6 +353,7 @@ impl Status {
                 node.replicas += 1;
                 node.in_sync += usize::from(is_in_sync);
                 node.leads += usize::from(partition.leader_id == *id);
+                node.transferable += usize::from(partition.leader_id == *id && has_successor);
                 // The leader has just failed, and another ISR member is about to be elected.
                 let is_changing = partition.leader_id.0 < 0;
                 let is_needed = is_changing || in_sync <= minimum;
@@ -548,6 +572,7 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}{}", self.named, self.moves)?;
         }
+        self.write_conditions(f)?;
         self.write_faults(f)?;
         self.write_replacements(f)?;
         self.write_copies(f)?;

@@ -18,6 +18,8 @@ pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
             "roles": node.role.name(),
             "state": state(node),
             "description": node.state(),
+            "slow_cause": node.condition.slow,
+            "demoted_by": node.condition.demoted_by,
             "is_voter": status.voters.contains(&node.id),
             "may_stop": may_stop.contains(&node.id),
             "leads": node.leads,

@@ -14,7 +14,9 @@ use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{BROKER_ONLY, CLEANUP_HOLDS, CONTROLLER_ONLY, WITH_CONTROLLERS};
-use thalweg_wire::codes::{CORDONED, DISK_FULL, DISK_RETENTION, METADATA_STALLED, SHARD_COUNT};
+use thalweg_wire::codes::{
+    CONDITION, CORDONED, DISK_FULL, DISK_RETENTION, METADATA_STALLED, SHARD_COUNT,
+};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -145,5 +147,8 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
     let needed = view.cluster.and_then(|_| image.shards_needed(node));
     let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
     let flags = flags.map(|(tag, _)| (tag, Bytes::new()));
-    flags.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
+    let condition = Some(image.condition(node)).filter(|it| *it != Default::default());
+    let condition = condition.map(|it| (CONDITION, serde_json::json!(it).to_string().into()));
+    let needed = needed.map(|it| (SHARDS_NEEDED, it));
+    flags.chain(needed).chain(condition).collect()
 }

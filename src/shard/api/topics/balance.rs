@@ -1,4 +1,5 @@
-//! The requests of `thalweg cluster balance` and `remove-node`, which the controller answers.
+//! The requests of `thalweg cluster balance`, `remove-node` and `demote`, which the controller
+//! answers.
 //!
 //! They are a tagged field of ListPartitionReassignments if they only read, and otherwise of
 //! AlterPartitionReassignments, so the ACLs of these APIs apply. Other brokers ignore the field.
@@ -13,7 +14,7 @@ use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::TokenOwner;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse};
-use thalweg_cluster::{Command, Refusal};
+use thalweg_cluster::{Command, ConditionCommand, Refusal};
 use thalweg_wire::ApiKey;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
@@ -33,9 +34,11 @@ impl Shard {
         let may_alter = context.to.api == ApiKey::AlterPartitionReassignments;
         let request = serde_json::from_slice(tag).ok().filter(|it| match it {
             BalanceRequest::Plan(_) => true,
-            BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => {
-                may_alter
-            }
+            BalanceRequest::Start
+            | BalanceRequest::Cordon(_)
+            | BalanceRequest::Uncordon(_)
+            | BalanceRequest::Demote(_)
+            | BalanceRequest::Promote(_) => may_alter,
             BalanceRequest::Sizes { .. } | BalanceRequest::Stored(_) => false,
         });
         let refused = |why: &str| BalanceResponse::Refused(why.to_owned());
@@ -55,6 +58,14 @@ impl Shard {
             (Some(BalanceRequest::Start), _) => {
                 return self.propose_balance_command(context, BalanceCommand::Start);
             }
+            (Some(BalanceRequest::Demote(node)), _) => {
+                let command = Command::Condition(node, ConditionCommand::Demote);
+                return self.propose_for_operator(context, command);
+            }
+            (Some(BalanceRequest::Promote(node)), _) => {
+                let command = Command::Condition(node, ConditionCommand::Promote);
+                return self.propose_for_operator(context, command);
+            }
             (Some(_), None) => BalanceResponse::Unavailable,
             (Some(request), Some(controller)) => {
                 let token = self.turn.next_token(TokenOwner::Call);
@@ -66,7 +77,10 @@ impl Shard {
     }
 
     fn propose_balance_command(&mut self, context: RequestContext, command: BalanceCommand) {
-        let command = Command::Balance(command);
+        self.propose_for_operator(context, Command::Balance(command));
+    }
+
+    fn propose_for_operator(&mut self, context: RequestContext, command: Command) {
         let commands = vec![command.clone()];
         self.propose(
             commands,

@@ -110,7 +110,11 @@ impl Shard {
             }),
             BalanceRequest::Plan(number) => self.with_balancer(|it, at| it.report(at, number)),
             // The node that gets one of these from a client proposes it.
-            BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => None,
+            BalanceRequest::Start
+            | BalanceRequest::Cordon(_)
+            | BalanceRequest::Uncordon(_)
+            | BalanceRequest::Demote(_)
+            | BalanceRequest::Promote(_) => None,
         };
         let response = PeerResponse::Balance(response.unwrap_or(BalanceResponse::Unavailable));
         let message = Box::new(RelayMessage::Response(response));

@@ -39,6 +39,7 @@ pub mod separate;
 pub mod sequences;
 pub mod set_aside;
 pub mod shard_moves;
+pub mod sickness;
 pub mod stale_leaders;
 mod state;
 pub mod summaries;

@@ -67,6 +67,7 @@ mod sequences;
 mod set_aside;
 mod shard_moves;
 mod shares;
+mod sick_nodes;
 mod snapshots;
 mod stages;
 mod stale_leaders;

@@ -365,7 +365,10 @@ fn a_follower_appends_replicated_records_before_those_of_local_producers() {
 /// The follower's disk is busy while the records arrive, each in a separate write group.
 #[test]
 fn a_follower_flushes_once_for_all_groups_of_two_leaders() {
-    let mut cluster = Cluster::formed(16);
+    let mut cluster = Cluster::down(16, 1);
+    (cluster.broker_configs).push((thalweg_cluster::AUTO_DEMOTE_KEY, "false".to_owned()));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
     cluster.create_topic(0, TOPIC, 6);
     let led_by = |leader| (0..6).find(|it| cluster.set_of(TOPIC, *it).leader == Some(leader));
     let partitions = [NodeId(0), NodeId(1)].map(led_by);

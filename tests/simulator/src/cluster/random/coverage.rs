@@ -110,6 +110,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         balance::EVENTS,
         dead_nodes::EVENTS,
         healing::EVENTS,
+        super::sick_nodes::EVENTS,
         members::EVENTS,
         mirrored::EVENTS,
         &[mixed_shards::MIXED, copies::CHECKED, upgrade::UPGRADED],

@@ -283,7 +283,7 @@ fn repair(sim: &mut Sim, node: usize, other: usize) {
 
 fn repair_link(sim: &mut Sim, from: usize, to: usize) {
     sim.cluster.net.heal_link(from, to);
-    let speed = sim.scenario.usual_speed(&mut sim.random);
+    let speed = sim.scenario.usual_speed(from, to);
     sim.cluster.net.set_link(from, to, speed);
 }
 
@@ -300,5 +300,8 @@ pub fn repair_all(sim: &mut Sim) {
     for (from, to) in pairs(sim.cluster.nodes) {
         repair_link(sim, from, to);
     }
-    (0..sim.cluster.nodes).for_each(|node| sim.cluster.clear_disk_faults(node));
+    for node in 0..sim.cluster.nodes {
+        sim.cluster.clear_disk_faults(node);
+        sim.cluster.cure(node);
+    }
 }

@@ -99,6 +99,8 @@ pub enum Feature {
     CleanStops,
     /// A replica returns with another tail than its leader: see `operator::disputed_tail`.
     DisputedTail,
+    /// Nodes become slow, and are demoted: see `sick_nodes`.
+    SickNodes,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -148,6 +150,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::DeposedLeader, 20),
     (Feature::CleanStops, 20),
     (Feature::DisputedTail, 15),
+    (Feature::SickNodes, 35),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -182,6 +185,7 @@ impl Feature {
             Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
                 nodes > 1
             }
+            Self::SickNodes => nodes > 1 && is_unfocused && !has_huge_batch,
             Self::DeadNodes => nodes >= 4 && outline.has(Self::Balancing),
             Self::MirrorAppends => nodes > 1 || keeps_data,
             Self::AddedShards | Self::LittleMemory => is_unfocused,

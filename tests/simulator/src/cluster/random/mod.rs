@@ -47,6 +47,7 @@ pub mod secured;
 mod sender;
 pub mod separate;
 pub mod shard_moves;
+pub mod sick_nodes;
 pub mod sim;
 mod tolerated;
 pub mod tombstones;

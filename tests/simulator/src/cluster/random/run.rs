@@ -25,6 +25,7 @@ use super::outline::DiskLoss;
 use super::producer::Producer;
 use super::scenario::{Scenario, restore_limits};
 use super::secured::Security;
+use super::sick_nodes::SickNodes;
 use super::sim::{Noticed, Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
@@ -66,6 +67,7 @@ pub struct Run {
     pub faults: Faults,
     pub admin: Admin,
     pub balance: Option<Operator>,
+    sick_nodes: Option<SickNodes>,
     pub mover: Option<Mover>,
     pub producers: Vec<Producer>,
     pub transactors: Vec<Transactor>,
@@ -150,6 +152,7 @@ impl Run {
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
             balance: Operator::of(&mut sim),
+            sick_nodes: SickNodes::of(&sim),
             mover: sim.scenario.stream_of(Feature::Moves).map(Mover::new),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
             transactors: (2..2 + transactors)
@@ -342,6 +345,7 @@ impl Run {
             let sim = &mut self.sim;
             self.faults.step(sim);
             super::shard_moves::inject(sim);
+            self.sick_nodes.iter_mut().for_each(|it| it.inject(sim));
             super::restored_metadata::inject(sim);
             self.members.iter_mut().for_each(|it| it.inject(sim));
             self.commands.iter_mut().for_each(|it| it.inject(sim));
@@ -383,6 +387,7 @@ impl Run {
             ("moves", self.mover.iter().all(Mover::is_idle)),
             ("members", !self.sim.is_changing_members),
             ("admin", self.admin.is_idle()),
+            ("demotions", self.sick_nodes.iter().all(SickNodes::is_idle)),
             (
                 "commands",
                 self.commands.iter().all(|it| it.is_idle(self.sim.now())),
@@ -470,6 +475,7 @@ impl Run {
             return;
         };
         self.admin.step(sim, self.is_admin_active);
+        self.sick_nodes.iter_mut().for_each(|it| it.step(sim));
         (self.balance.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         (self.mover.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         if let Some(security) = &mut self.security {

@@ -236,7 +236,7 @@ impl Scenario {
         cluster.authenticates = self.secured.is_some();
         cluster.logins = self.secured.map(Secured::logins);
         for (from, to) in pairs(self.nodes()) {
-            cluster.net.set_link(from, to, self.usual_speed(random));
+            cluster.net.set_link(from, to, self.usual_speed(from, to));
         }
         let turn_delay_max = Span::micros(pick(random, &[2, 500, 2_000, 2_000, 5_000, 5_000]));
         for node in 0..self.nodes() {
@@ -279,8 +279,9 @@ impl Scenario {
         }
     }
 
-    /// Draws the speed of a healthy link.
-    pub fn usual_speed(&self, random: &mut Random) -> LinkSpeed {
+    /// Returns the speed of a healthy link. A node whose links stayed slower would be a sick one.
+    pub fn usual_speed(&self, from: usize, to: usize) -> LinkSpeed {
+        let random = &mut stream(self.seed, &format!("link {from} {to}"));
         if !self.has(Feature::SlowLinks) {
             return LinkSpeed::default();
         }

@@ -7,12 +7,12 @@ use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 const RATE: usize = 100_000;
 
-/// Asserts that `bytes` in `span` are the quota, plus the burst of ten seconds at the start.
+/// Asserts that `bytes` in `span` are the quota, plus the burst of one second at the start.
 #[track_caller]
 fn assert_near_rate(bytes: usize, span: Span) {
-    let expected = RATE as f64 * (span.0 as f64 / 1e9 + 10.0);
+    let expected = RATE as f64 * (span.0 as f64 / 1e9 + 1.0);
     let ratio = bytes as f64 / expected;
-    assert!((0.8..1.15).contains(&ratio), "{bytes} bytes in {span:?}");
+    assert!((0.9..1.05).contains(&ratio), "{bytes} bytes in {span:?}");
 }
 
 #[test]
@@ -39,6 +39,40 @@ fn producers_on_different_shards_share_the_quota_of_their_user() {
 
     assert_near_rate(bytes, broker.world.now().since(started));
     assert!(throttled > 0);
+}
+
+#[test]
+fn a_quota_holds_in_every_five_seconds_with_any_connections_and_shards() {
+    for (connections, request_bytes) in [(1, 1_000), (1, 50_000), (4, 20_000), (12, 5_000)] {
+        let (mut broker, admin) = secured(2);
+        broker.set_quota(admin, "producer_byte_rate", RATE as f64);
+        let request = produce_of("a", 0, 1, batch_of(&vec![0; request_bytes]));
+        let sockets = Vec::from_iter((0..connections).map(|it| broker.connect_to(it % 2)));
+        let sockets = Vec::from_iter(sockets.into_iter().map(|it| broker.log_in(it, "admin")));
+        // Every connection always has requests waiting.
+        for socket in &sockets {
+            (0..=40 * RATE / request_bytes / sockets.len())
+                .for_each(|_| _ = broker.send(*socket, &request, 9));
+        }
+        let known = broker
+            .world
+            .machine(ShardId::ZERO)
+            .unwrap()
+            .known_metadata();
+        let place = known.unwrap().partition("a", 0).unwrap();
+
+        let totals = Vec::from_iter((0..300).map(|_| {
+            broker.advance(Span::millis(100));
+            let replicas = broker.world.machine(place.shard).unwrap().parts().replicas;
+            let records = replicas.journal.range(place.stream).map_or(0, |it| it.1.0);
+            records as f64 * request_bytes as f64 / RATE as f64
+        }));
+
+        let after_burst = &totals[20..];
+        let peak = (after_burst.windows(51).map(|it| it[50] - it[0])).fold(0.0, f64::max) / 5.0;
+        let mean = (after_burst[279] - after_burst[0]) / 27.9;
+        assert!(peak <= 1.25 && mean > 0.9, "{connections}: {peak}, {mean}");
+    }
 }
 
 #[test]
@@ -78,6 +112,7 @@ fn one_fetch_takes_at_most_a_second_of_a_shared_quota() {
 
         let records = values_in(response.responses[0].partitions[0].records.as_ref());
         assert!((RATE / 2..=RATE).contains(&(records.len() * 5_000)));
+        broker.advance(Span::seconds(1));
     }
 }
 
@@ -113,9 +148,9 @@ fn a_throttled_client_is_not_idle_and_delays_no_other_user() {
     assert!(broker.world.now().since(throttled_at) < Span::seconds(1));
     broker.call(admin, &MetadataRequest::default(), 12);
 
-    assert!((19_000..21_000).contains(&time_ms), "{time_ms}");
+    assert!((28_000..30_000).contains(&time_ms), "{time_ms}");
     assert_eq!(of_bob.throttle_time_ms, 0);
-    assert!(broker.world.now().since(throttled_at) >= Span::seconds(19));
+    assert!(broker.world.now().since(throttled_at) >= Span::seconds(28));
 }
 
 #[test]
@@ -211,8 +246,8 @@ fn a_share_consumer_does_not_escape_its_quota_by_reconnecting() {
         empty += usize::from(count == 0);
     }
 
-    // The burst is ten or eleven seconds of the quota.
-    assert!((19..=24).contains(&records), "{records}");
+    // The burst is one second of the quota, and the fetch that exceeds it has as much.
+    assert!((2..=4).contains(&records), "{records}");
     assert!(empty > 0);
 }
 

@@ -77,7 +77,8 @@ impl Run {
         });
         for _ in 0..3 {
             for (from, to) in pairs(self.sim.cluster.nodes) {
-                let delay = Span::millis(pick(random, &[0, 0, 15, 30]));
+                // A node whose round trips grow by more would be demoted.
+                let delay = Span::millis(pick(random, &[0, 0, 4, 8]));
                 (self.sim.cluster.net).set_link(
                     from,
                     to,

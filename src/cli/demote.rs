@@ -1,0 +1,76 @@
+//! `thalweg cluster demote` and `thalweg cluster promote`.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use super::arguments::Broker;
+use super::{Failure, balance, hint, print_line};
+use thalweg_base::NodeId;
+use thalweg_client::Connector;
+use thalweg_client::admin::status::Status;
+use thalweg_cluster::balance::BalanceRequest;
+
+/// How long a demotion waits for the leaderships to move.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Flags of `cluster demote` and `cluster promote`.
+#[derive(Args, Clone, Debug)]
+pub struct Demotion {
+    /// The node's id, as `cluster status` shows it.
+    #[arg(value_name = "NODE")]
+    pub node: u16,
+    #[command(flatten)]
+    pub broker: Broker,
+}
+
+/// Demotes the node, and waits until it leads only the partitions that no other node can lead.
+///
+/// # Errors
+/// Exit code 1 if the cluster refuses, and 75 if it does not answer or a transfer takes too long.
+pub fn demote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> {
+    let (node, started) = (options.node, Instant::now());
+    let mut client = options.broker.connect(connector)?;
+    balance::call(&mut client, BalanceRequest::Demote(NodeId(node)))?;
+    let (led, transferable) = loop {
+        let counts = Status::gather(&mut client)?.leaderships_of(NodeId(node).broker_id());
+        if counts.1 == 0 || started.elapsed() >= TRANSFER_TIMEOUT {
+            break counts;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    };
+    if transferable > 0 {
+        return Err(Failure::try_again(format!(
+            "node {node} is demoted, but still leads {led} partitions: each moves once its \
+             followers have all of its records"
+        )));
+    }
+    match led {
+        0 => print_line(format_args!("Node {node} is demoted, and leads nothing.")),
+        _ => print_line(format_args!(
+            "Node {node} is demoted. It still leads {led} partitions that no other node can lead."
+        )),
+    }?;
+    hint(&format!("'thalweg cluster promote {node}' takes it back."));
+    Ok(0)
+}
+
+/// Ends the node's demotion.
+///
+/// # Errors
+/// Exit code 1 if the cluster refuses, and 75 if it does not answer.
+pub fn promote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> {
+    let (node, mut client) = (NodeId(options.node), options.broker.connect(connector)?);
+    balance::call(&mut client, BalanceRequest::Promote(node))?;
+    match Status::gather(&mut client)?.slow_cause_of(node.broker_id()) {
+        None => print_line(format_args!("Node {} is not demoted.", node.0)),
+        Some(cause) => print_line(format_args!(
+            "Node {} is still slow, probably because of its {}. The controller demotes it again \
+             unless auto.demote.enable is false.",
+            node.0,
+            cause.name()
+        )),
+    }?;
+    Ok(0)
+}

@@ -1,0 +1,122 @@
+//! Slow and demoted nodes in the status.
+
+use std::fmt;
+
+use super::health::Finding;
+use super::{Node, Status};
+use thalweg_base::condition::{DemotedBy, SlowCause};
+
+impl Node {
+    /// Returns the words for the table, if the node is slow or demoted.
+    pub(super) fn condition_text(&self) -> Option<String> {
+        let slow = self.condition.slow.map(|it| format!("slow {}", it.name()));
+        let demoted = self.condition.demoted_by.map(|_| "demoted".to_owned());
+        let words = Vec::from_iter(slow.into_iter().chain(demoted));
+        (!words.is_empty()).then(|| words.join(", "))
+    }
+}
+
+impl Status {
+    /// Returns how many partitions a broker leads, and how many of them another node could lead.
+    pub fn leaderships_of(&self, broker: i32) -> (usize, usize) {
+        let node = self.nodes.get(&broker);
+        node.map_or((0, 0), |it| (it.leads, it.transferable))
+    }
+
+    pub fn slow_cause_of(&self, broker: i32) -> Option<SlowCause> {
+        self.nodes.get(&broker)?.condition.slow
+    }
+
+    pub(super) fn condition_findings(&self) -> impl Iterator<Item = Finding> + '_ {
+        self.nodes.values().filter_map(|node| {
+            let (number, condition) = (self.numbers.of(node.id), node.condition);
+            let advice = match condition.demoted_by {
+                Some(DemotedBy::Operator) => {
+                    format!("'thalweg cluster promote {number}' takes it back.")
+                }
+                Some(DemotedBy::Controller) => "It is taken back once it is well.".to_owned(),
+                None => format!(
+                    "It is not demoted, because another node is down or demoted, or \
+                     auto.demote.enable is false. 'thalweg cluster demote {number}' does that."
+                ),
+            };
+            let demoted = condition.demoted_by.map(|_| ", and is demoted");
+            let (message, remedy) = match condition.slow {
+                Some(cause) => (
+                    format!(
+                        "node {number} is slow, probably because of its {}{}",
+                        cause.name(),
+                        demoted.unwrap_or_default()
+                    ),
+                    format!("{} {advice}", cause.remedy()),
+                ),
+                None => demoted.map(|_| (format!("node {number} is demoted"), advice))?,
+            };
+            Some(Finding {
+                message,
+                is_outage: false,
+                remedy: Some(remedy),
+            })
+        })
+    }
+
+    pub(super) fn write_conditions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.condition_findings().try_for_each(|it| {
+            let sentence = it.message.replacen("node", "Node", 1);
+            writeln!(f, "{sentence}. {}", it.remedy.unwrap_or_default())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeNumbers;
+    use thalweg_base::condition::Condition;
+
+    fn status_with(is_up: bool, condition: Condition) -> Status {
+        let node = Node {
+            id: 2000,
+            is_up,
+            condition,
+            ..Node::default()
+        };
+        Status {
+            nodes: [(2000, node)].into(),
+            numbers: NodeNumbers::OfThalweg,
+            ..Status::default()
+        }
+    }
+
+    #[test]
+    fn a_slow_node_is_named_with_its_cause_and_fails_the_check_even_if_it_is_not_demoted() {
+        let slow = Condition {
+            slow: Some(SlowCause::Disk),
+            ..Condition::default()
+        };
+
+        let status = status_with(true, slow);
+
+        let (text, json) = (status.to_string(), status.to_json());
+        let problem = "node 2 is slow, probably because of its disk";
+        assert_eq!(status.problems(), [problem]);
+        assert!(
+            text.contains("up, slow disk") && text.contains("cluster demote 2"),
+            "{text}"
+        );
+        assert_eq!(json["nodes"][0]["slow_cause"], "disk");
+    }
+
+    #[test]
+    fn a_cleanly_stopped_node_is_not_called_missing() {
+        let stopped = Condition {
+            is_stopped: true,
+            ..Condition::default()
+        };
+
+        let status = status_with(false, stopped);
+
+        assert_eq!(status.problems(), ["node 2 is stopped"]);
+        assert!(!status.to_string().contains("missing"), "{status}");
+    }
+}

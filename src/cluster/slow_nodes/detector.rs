@@ -1,0 +1,162 @@
+//! The controller's decision on which nodes are slow, and which are well again.
+//!
+//! | cause | witnesses | and the node |
+//! |---|---|---|
+//! | process | one peer | was paused far longer than any other |
+//! | disk | one peer, or its own faster followers | has far slower writes than any other |
+//! | network | two peers whose other links are fine, or one and the node itself | has neither |
+//!
+//! A node that carries a heavy load or catches up is expected to have queues, so its network is not
+//! blamed then, and its disk only for a long stall.
+
+use std::collections::BTreeMap;
+
+use super::report::{FACTOR, LATE_MS, LatencyReport, WINDOW};
+use crate::command::Command;
+use crate::demotion::ConditionCommand;
+use crate::metadata::Metadata;
+use thalweg_base::condition::SlowCause;
+use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
+
+/// A report is evidence about other nodes for this long.
+const FRESH_MAX: Span = Span::millis(1_500);
+/// A shorter time in any state is noise.
+const NOISE_MS: u64 = LATE_MS / 3;
+/// A disk whose writes take 20 ms has this `disk_delay` after `LATE_MS`.
+const DISK_DELAY_MIN: u64 = 30;
+/// A write that takes this long is not explained by load.
+const STALLED_WRITE_MS: u64 = 500;
+/// The bytes a second from which a node's load is heavy: twice what 100 Mbit/s carry.
+const HEAVY_RATE: u64 = 25_000_000;
+/// The time for which a node must be well doubles with each relapse, up to 320 s.
+const DOUBLINGS_MAX: u8 = 5;
+
+/// The reports of all nodes, and for how long each slow node has been well.
+#[derive(Debug, Default)]
+pub struct SlowNodeDetector {
+    reports: BTreeMap<NodeId, (Ticks, LatencyReport)>,
+    /// Since when each slow node has been live, and since when no report has had it late.
+    recovering: BTreeMap<NodeId, (Ticks, Option<Ticks>)>,
+}
+
+/// What the reports say about one node.
+struct Evidence<'a> {
+    node: NodeId,
+    /// Its last report, which is old if it is silent.
+    own: &'a LatencyReport,
+    /// The fresh reports of the other nodes, except those that are slow themselves.
+    others: Vec<(NodeId, &'a LatencyReport)>,
+    metadata: &'a Metadata,
+}
+
+impl SlowNodeDetector {
+    pub fn on_report(&mut self, from: NodeId, report: LatencyReport, now: Ticks) {
+        self.reports.insert(from, (now, report));
+    }
+
+    /// Returns the commands that bring the nodes' conditions up to date. Most have no effect.
+    pub fn decide(&mut self, metadata: &Metadata, may_demote: bool, now: Now) -> Vec<Command> {
+        (self.reports).retain(|_, (at, _)| now.ticks.since(*at) < WINDOW);
+        (self.recovering).retain(|node, _| metadata.is_slow(*node) && metadata.is_live(*node));
+        let (none, at) = (LatencyReport::default(), now.wall);
+        let fresh = self.reports.iter();
+        let fresh = fresh.filter(|(_, (at, _))| now.ticks.since(*at) < FRESH_MAX);
+        let fresh = Vec::from_iter(fresh.map(|(node, (_, report))| (*node, report)));
+        let mut commands = Vec::new();
+        for (node, _) in metadata.nodes() {
+            let is_witness = |it: &(NodeId, _)| it.0 != node && !metadata.is_slow(it.0);
+            let evidence = Evidence {
+                node,
+                own: self.reports.get(&node).map_or(&none, |it| &it.1),
+                others: fresh.iter().copied().filter(is_witness).collect(),
+                metadata,
+            };
+            let condition = metadata.condition(node);
+            // The network is blamed for want of another cause, which may be reported later.
+            let known = condition.slow.filter(|it| *it != SlowCause::Network);
+            let Some(cause) = known.or_else(|| evidence.cause()).or(condition.slow) else {
+                continue;
+            };
+            let mut command = ConditionCommand::Slow {
+                cause,
+                may_demote,
+                at,
+            };
+            if condition.slow.is_some() && metadata.is_live(node) {
+                let is_well = fresh.iter().any(|it| it.0 == node) && evidence.is_well(&fresh);
+                let (live, well) = self.recovering.entry(node).or_insert((now.ticks, None));
+                *well = is_well.then(|| well.unwrap_or(now.ticks));
+                // Reports without a complaint cover a `WINDOW` already.
+                let wait = (WINDOW.0 << condition.relapses.min(DOUBLINGS_MAX)) - WINDOW.0;
+                let has_waited = well.is_some_and(|at| now.ticks.since(at).0 >= wait);
+                if has_waited && now.ticks.since(*live) >= WINDOW {
+                    command = ConditionCommand::Recovered { at };
+                }
+            }
+            commands.push(Command::Condition(node, command));
+        }
+        commands
+    }
+}
+
+impl Evidence<'_> {
+    fn cause(&self) -> Option<SlowCause> {
+        let (node, own) = (self.node, self.own);
+        let is_accused = (self.others.iter()).any(|it| it.1.of(node).late_ms >= LATE_MS);
+        if !is_accused && own.late_ms < LATE_MS {
+            return None;
+        }
+        if is_planted("one accuser is enough") {
+            return Some(SlowCause::Network);
+        }
+        let is_heavy = own.write_rate >= HEAVY_RATE;
+        let is_loaded = is_heavy || self.copying_ms() >= NOISE_MS;
+        let is_paused = own.paused_ms >= NOISE_MS;
+        let is_disk_slow = own.disk_delay >= DISK_DELAY_MIN;
+        if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
+            Some(SlowCause::Process)
+        } else if is_disk_slow && self.stands_out(|it| it.disk_delay) {
+            (!is_loaded || own.longest_write_ms >= STALLED_WRITE_MS).then_some(SlowCause::Disk)
+        } else {
+            (!is_heavy && !is_paused && self.is_network_slow()).then_some(SlowCause::Network)
+        }
+    }
+
+    fn stands_out(&self, time: fn(&LatencyReport) -> u64) -> bool {
+        (self.others.iter()).all(|it| time(self.own) / FACTOR >= time(it.1))
+    }
+
+    /// Returns for how long the node was catching up.
+    fn copying_ms(&self) -> u64 {
+        let times = self.others.iter().map(|it| it.1.of(self.node).copying_ms);
+        times.max().unwrap_or(0)
+    }
+
+    fn is_network_slow(&self) -> bool {
+        let (node, own) = (self.node, self.own);
+        let is_compared = |other: NodeId| other != node && !self.metadata.is_slow(other);
+        let served = own.peers.values().map(|it| it.copying_ms).max();
+        let excused_ms = self.copying_ms().max(served.unwrap_or(0));
+        let accusers = self.others.iter().filter(|(_, report)| {
+            let times = report.of(node);
+            let others = report.peers.iter().filter(|it| is_compared(*it.0));
+            let noise_ms = others.fold(report.paused_ms, |max, it| max.max(it.1.delayed_ms));
+            times.late_ms.saturating_sub(excused_ms) >= LATE_MS
+                && times.link_ms >= times.late_ms / 2
+                && times.late_ms / FACTOR >= noise_ms
+        });
+        match Vec::from_iter(accusers)[..] {
+            [] => false,
+            // Two nodes that find each other late do not say which of them is at fault.
+            [(only, _)] => own.of(*only).link_ms >= NOISE_MS && own.of(*only).late_ms < NOISE_MS,
+            _ => true,
+        }
+    }
+
+    /// Returns whether the node is not late by its own report, nor by that of a witness. `fresh`
+    /// must show that some other node reports at all.
+    fn is_well(&self, fresh: &[(NodeId, &LatencyReport)]) -> bool {
+        let mut late = self.others.iter().map(|it| it.1.of(self.node).late_ms);
+        fresh.len() > 1 && self.own.late_ms < NOISE_MS && late.all(|it| it < NOISE_MS)
+    }
+}

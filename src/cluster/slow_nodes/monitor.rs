@@ -1,0 +1,208 @@
+//! Turns one shard's samples into a `LatencyReport`.
+//!
+//! Samples count by time and not by request, so a stall weighs as much as its producers feel it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::report::{FACTOR, LATE_MS, LatencyReport, PeerTimes, WINDOW};
+use thalweg_base::liveness::{PEER_TICK, SUSPECT_SILENCE};
+use thalweg_base::{NodeId, Span, Ticks};
+
+/// A shorter delay is never a fault.
+const DELAY_MIN: Span = Span::millis(20);
+/// One stall counts for at most this long. A longer one is left to the timeouts of the ISR and of
+/// fencing, so that a single pause demotes nobody.
+const STALL_MAX: Span = Span::millis(900);
+/// A peer flaps if it falls silent within `FLAP_WINDOW` of a silence of `OUTAGE_MIN`.
+const OUTAGE_MIN: Span = Span::millis(1_200);
+const FLAP_WINDOW: Span = Span::seconds(60);
+/// A ping that takes this long has probably been retransmitted.
+const RETRANSMIT_MIN: Span = Span::millis(100);
+const RETRANSMIT_WINDOW: Span = Span::seconds(2);
+
+const BUCKET: Span = Span::seconds(1);
+const RATE_BUCKETS: usize = 3;
+
+/// The state of a shard's own process and disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LocalSample {
+    /// How much later than planned this sample is taken.
+    pub paused: Span,
+    /// How long the device takes for a write.
+    pub write: Span,
+    /// For how long it has completed none.
+    pub stalled: Span,
+    /// The bytes that the journal has written since its start.
+    pub written_bytes: u64,
+}
+
+/// The state of a follower that has been sent records lately.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AckSample {
+    /// How long its acknowledgements take.
+    pub delay: Span,
+    /// How long it has owed one without sending any.
+    pub stalled: Span,
+    pub is_copying: bool,
+}
+
+/// The state of a peer. Delays do not include the link's shortest round trip, because a distant
+/// node is not a slow one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PeerSample {
+    pub node: NodeId,
+    /// The incarnation id, or 0 if it is unknown or has exited.
+    pub process: u64,
+    pub is_live: bool,
+    /// Whether it is known to be slow or demoted, so that no other node is compared with it.
+    pub is_slow: bool,
+    pub ack: Option<AckSample>,
+    /// The delay of pings on the control connection, and the time since the last response.
+    pub ping: Option<(Span, Span)>,
+    /// The delay of pings behind records.
+    pub queued: Span,
+    /// The time since its last bytes. Only shard 0 gives it.
+    pub silence: Span,
+}
+
+#[derive(Debug, Default)]
+struct PeerHistory {
+    process: u64,
+    is_in_outage: bool,
+    outage_ended: Option<Ticks>,
+    flapped_at: Option<Ticks>,
+    retransmitted_at: Option<Ticks>,
+}
+
+/// The samples of one shard in the last `WINDOW`.
+#[derive(Debug, Default)]
+pub struct LatencyMonitor {
+    /// The sums of each `BUCKET` with its start, oldest first. Their `write_rate` is in bytes.
+    buckets: VecDeque<(Ticks, LatencyReport)>,
+    peers: BTreeMap<NodeId, PeerHistory>,
+    sampled_at: Ticks,
+    written_bytes: u64,
+}
+
+fn millis(span: Span) -> u64 {
+    span.0 / Span::millis(1).0
+}
+
+fn stands_out(delay: Span, others: impl Iterator<Item = Span>) -> bool {
+    delay >= DELAY_MIN && delay.0 / FACTOR >= others.max().unwrap_or_default().0
+}
+
+impl PeerSample {
+    /// Returns whether the peer alone is late. `write` is the time of the local disk.
+    fn is_late(&self, all: &[Self], write: Span) -> bool {
+        let others = || (all.iter()).filter(|it| it.node != self.node && !it.is_slow);
+        let acks = others().filter_map(|it| Some(it.ack?.delay)).chain([write]);
+        let pings = others().filter_map(|it| Some(it.ping?.0));
+        (self.ack).is_some_and(|it| it.stalled < STALL_MAX && stands_out(it.delay, acks))
+            || (self.ping).is_some_and(|it| it.1 < STALL_MAX && stands_out(it.0, pings))
+    }
+}
+
+impl LatencyMonitor {
+    /// Adds a sample. Call on each peer tick.
+    pub fn sample(&mut self, local: LocalSample, peers: &[PeerSample], now: Ticks) {
+        // The state during a pause is unknown, so the pause does not count for it.
+        let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
+        let ms = millis(elapsed.min(Span(2 * PEER_TICK.0)));
+        self.peers
+            .retain(|node, _| peers.iter().any(|it| it.node == *node));
+        peers.iter().for_each(|it| self.follow(it, peers, now));
+        while (self.buckets.pop_front_if(|it| now.since(it.0) >= WINDOW)).is_some() {}
+        if self
+            .buckets
+            .back()
+            .is_none_or(|it| now.since(it.0) >= BUCKET)
+        {
+            self.buckets.push_back((now, LatencyReport::default()));
+        }
+        let (_, sums) = self.buckets.back_mut().expect("it was just added");
+
+        let before = std::mem::replace(&mut self.written_bytes, local.written_bytes);
+        sums.write_rate += local.written_bytes - before;
+        if local.paused >= DELAY_MIN {
+            sums.paused_ms += millis(local.paused);
+        } else if local.write.0 >= DELAY_MIN.0 / 2 {
+            sums.disk_delay += millis(local.write) * ms;
+            sums.longest_write_ms = sums.longest_write_ms.max(millis(local.write));
+            let acks = || (peers.iter().filter(|it| !it.is_slow)).filter_map(|it| it.ack);
+            let is_late = local.stalled < STALL_MAX
+                && acks().next().is_some()
+                && stands_out(local.write, acks().map(|it| it.delay));
+            sums.late_ms += ms * u64::from(is_late);
+        }
+        for peer in peers.iter().filter(|it| it.is_live) {
+            let ack = peer.ack.unwrap_or_default();
+            let ping = peer.ping.unwrap_or_default().0;
+            let is_link_slow = ping.max(peer.queued) >= DELAY_MIN;
+            let is_delayed = ack.delay.max(ping) >= DELAY_MIN;
+            if is_delayed || is_link_slow || ack.is_copying {
+                let times = sums.peers.entry(peer.node).or_default();
+                times.delayed_ms += ms * u64::from(is_delayed);
+                times.late_ms += ms * u64::from(peer.is_late(peers, local.write));
+                times.link_ms += ms * u64::from(is_link_slow);
+                times.copying_ms += ms * u64::from(ack.is_copying);
+            }
+        }
+    }
+
+    /// Follows a peer's incarnations and silences.
+    fn follow(&mut self, peer: &PeerSample, all: &[PeerSample], now: Ticks) {
+        let history = self.peers.entry(peer.node).or_default();
+        let is_replaced = history.process != peer.process;
+        if is_replaced {
+            *history = PeerHistory::default();
+            history.process = peer.process;
+        }
+        if is_replaced || !peer.is_live {
+            (self.buckets.iter_mut()).for_each(|it| _ = it.1.peers.remove(&peer.node));
+        }
+        if peer.ping.is_some_and(|it| it.0 >= RETRANSMIT_MIN) {
+            history.retransmitted_at = Some(now);
+        }
+        if peer.silence < SUSPECT_SILENCE {
+            if std::mem::take(&mut history.is_in_outage) {
+                history.outage_ended = Some(now);
+            }
+        // A node that hears nobody is itself the one that is cut off.
+        } else if peer.process != 0 && all.iter().any(|it| it.silence.0 < SUSPECT_SILENCE.0 / 2) {
+            history.is_in_outage |= peer.silence >= OUTAGE_MIN;
+            if (history.outage_ended).is_some_and(|at| now.since(at) < FLAP_WINDOW) {
+                history.flapped_at = Some(now);
+            }
+        }
+    }
+
+    /// Returns whether the link to a peer seems to have lost packets lately.
+    pub fn has_lost_packets(&self, node: NodeId, now: Ticks) -> bool {
+        let at = self.peers.get(&node).and_then(|it| it.retransmitted_at);
+        at.is_some_and(|at| now.since(at) < RETRANSMIT_WINDOW)
+    }
+
+    pub fn report(&self, now: Ticks) -> LatencyReport {
+        let mut report = LatencyReport::default();
+        for (_, sums) in &self.buckets {
+            report.combine(sums, u64::saturating_add);
+        }
+        report.disk_delay /= 1_000;
+        let recent = self.buckets.iter().rev().take(RATE_BUCKETS);
+        let (since, bytes) = recent.fold((now, 0), |sum, it| (it.0, sum.1 + it.1.write_rate));
+        report.write_rate = bytes * 1_000 / millis(now.since(since).max(BUCKET));
+        for (node, history) in &self.peers {
+            if history.flapped_at.is_some_and(|at| now.since(at) < WINDOW) {
+                let flaps = PeerTimes {
+                    delayed_ms: 2 * LATE_MS,
+                    late_ms: 2 * LATE_MS,
+                    link_ms: 2 * LATE_MS,
+                    copying_ms: 0,
+                };
+                report.peers.insert(*node, flaps);
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,141 @@
+//! A leader whose records reach no follower resigns, if the followers could commit without it.
+//!
+//! Its links say little: with a wrong MTU they carry every small frame, time out on the first large
+//! one, and come back at once. So the time adds up over links, until a large frame is acknowledged.
+//!
+//! Such a node may not receive the controller's decision either. So it stops leading when it asks,
+//! which sends its clients to the other nodes, and leads again only if the controller refuses.
+
+use std::collections::BTreeSet;
+
+use super::leader::LeaderState;
+use super::replicator::{IsrChange, Link, Replicator};
+use thalweg_base::liveness::{ISOLATION_MAX, PEER_TICK};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
+use thalweg_cluster::{ReplicaSet, SetId};
+use thalweg_log::LeaderEpoch;
+
+/// A follower that owes an acknowledgement for this long is stalled.
+const STALLED_MIN: Span = Span::millis(250);
+/// The wait doubles after each resignation, up to 96 s, because the next leader may be no better.
+const DOUBLINGS_MAX: u32 = 5;
+/// It is as short as at first after this time without one.
+const BACKOFF_RESET: Span = Span::seconds(200);
+
+/// For how long no follower of a set has received records.
+#[derive(Debug, Default)]
+pub struct Isolation {
+    stalled: Span,
+    /// When `stalled` was last zero.
+    since: Ticks,
+    checked_at: Ticks,
+}
+
+/// The resignations of one shard.
+#[derive(Debug, Default)]
+pub struct Resignations {
+    count: u32,
+    last: Ticks,
+    /// Whether the controller knows `IsrChange::StepDown`.
+    pub may_step_down: bool,
+    /// The leaderships that this shard has given up, until their sets have later epochs.
+    pub stepped_down: BTreeSet<(SetId, LeaderEpoch)>,
+}
+
+impl Resignations {
+    pub fn has_stepped_down(&mut self, set: &ReplicaSet) -> bool {
+        (self.stepped_down).retain(|it| it.0 != set.id || it.1 == set.epoch);
+        self.stepped_down.contains(&(set.id, set.epoch))
+    }
+
+    /// Returns for how long a leader must be isolated. The other nodes have already found a demoted
+    /// one at fault.
+    fn wait(&self, is_demoted: bool, now: Ticks) -> Span {
+        let since = now.since(self.last);
+        // The sets of one shard resign at about the same time.
+        let earlier = self.count.saturating_sub(u32::from(since < ISOLATION_MAX));
+        let doublings = if since < BACKOFF_RESET { earlier } else { 0 };
+        Span((ISOLATION_MAX.0 << doublings.min(DOUBLINGS_MAX)) >> u32::from(is_demoted))
+    }
+
+    fn note(&mut self, now: Ticks) {
+        let since = now.since(self.last);
+        if self.count == 0 || since >= ISOLATION_MAX {
+            self.count = if since < BACKOFF_RESET { self.count } else { 0 } + 1;
+            self.last = now;
+        }
+    }
+}
+
+impl Replicator {
+    /// Resigns if no follower receives records, and the followers could reach min ISR. Another
+    /// member of the ISR or the ELR then leads (KIP-966).
+    pub(super) fn resign_if_isolated(&mut self, state: &mut LeaderState, now: Ticks) {
+        let set = &state.set;
+        let is_fit = |node: &NodeId| {
+            *node != self.local_node
+                && self.live.contains(node)
+                && !self.offline.contains(set.replica(*node))
+        };
+        let others = set.nodes.iter().copied().filter(is_fit);
+        let links = others.clone().map(|it| self.links.get(&set.replica(it)));
+        let since = state.isolation.since;
+        let is_stalled = links.clone().all(|link| {
+            let is_failing = |it: &Link| {
+                it.sending.stalled_for(now) >= STALLED_MIN
+                    || it.since > since && it.sending.flushed(set.id).is_none()
+            };
+            link.is_none_or(|it| {
+                !it.is_up || is_failing(it) && !is_planted("a link counts as progress")
+            })
+        });
+        let isolation = &mut state.isolation;
+        let checked_at = std::mem::replace(&mut isolation.checked_at, now);
+        let could_commit = others.clone().count() >= usize::from(set.min_isr());
+        let has_progress =
+            (links.clone().flatten()).any(|it| it.sending.large_frame_at > checked_at);
+        if !could_commit || has_progress || set.has_min_isr() && !is_stalled || since == Ticks(0) {
+            (isolation.stalled, isolation.since) = (Span(0), now);
+        } else if is_stalled {
+            // A pause of this process says nothing about its links.
+            isolation.stalled.0 += now.since(checked_at).0.min(2 * PEER_TICK.0);
+        }
+        let wait = self.resignations.wait(state.is_demoted, now);
+        let has_successor = others.clone().any(|node| set.may_lead(node));
+        if !is_stalled || isolation.stalled < wait || !has_successor {
+            return;
+        }
+        // A link that lasts may just be slow. The ISR shrinks by its timeouts if it is not.
+        let have_links_failed = links.flatten().all(|it| it.since > since);
+        if self.resignations.may_step_down && (have_links_failed || !set.has_min_isr()) {
+            let (set, epoch) = (set.id, set.epoch);
+            if self.resignations.stepped_down.insert((set, epoch)) {
+                self.resignations.note(now);
+                self.proposals.push(IsrChange::StepDown { set, epoch });
+            }
+        } else if !set.has_min_isr() {
+            self.resignations.note(now);
+            (self.proposals).extend(state.propose_isr_shrink(self.local_node));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_doubles_after_each_resignation_but_not_for_each_set() {
+        let (mut resignations, mut now) = (Resignations::default(), Ticks(0));
+        let waits = [1, 20, 20, 20, 200].map(|seconds| {
+            now = now + Span::seconds(seconds);
+            let wait = resignations.wait(false, now);
+            resignations.note(now);
+            assert_eq!(resignations.wait(false, now), wait);
+            resignations.note(now);
+            wait
+        });
+
+        assert_eq!(waits, [3, 6, 12, 24, 3].map(Span::seconds));
+    }
+}

@@ -1,0 +1,71 @@
+//! Disks, processes and links that work, but slowly.
+
+use crate::disk::DiskOp;
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
+
+/// The bytes in one TCP segment.
+const SEGMENT_BYTES: usize = 1_400;
+/// Linux's shortest retransmission timeout. It doubles with each further loss.
+const RETRANSMIT_WAIT: Span = Span::millis(200);
+/// The delay of a packet that never passes, which outlasts every timeout of a peer.
+const NEVER: Span = Span::seconds(10);
+
+/// A stall of `length` at the start of each `period`.
+#[derive(Clone, Copy, Debug)]
+pub struct Stalls {
+    pub since: Ticks,
+    pub period: Span,
+    pub length: Span,
+}
+
+/// The limits of a device that does one operation at a time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskSpeed {
+    pub per_operation: Span,
+    pub bytes_per_second: Option<u64>,
+    pub stalls: Option<Stalls>,
+}
+
+/// The packets that a link loses.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkLoss {
+    pub percent: u64,
+    /// Whether every full segment is lost, as with a wrong MTU.
+    pub drops_full_segments: bool,
+}
+
+impl Stalls {
+    /// Returns the first time from `now` on that is not in a stall.
+    pub(super) fn end(self, now: Ticks) -> Ticks {
+        now + Span((self.length.0).saturating_sub(now.since(self.since).0 % self.period.0))
+    }
+}
+
+impl DiskSpeed {
+    /// Returns when the device has done `op`, which it can begin at `free_at`.
+    pub(super) fn done_at(self, op: &DiskOp, free_at: Ticks) -> Ticks {
+        let bytes = match op {
+            DiskOp::Write { data, .. } => data.len() as u64,
+            DiskOp::Read { length, .. } => length.0,
+            _ => 0,
+        };
+        let transfer = (self.bytes_per_second).map_or(0, |rate| bytes * Span::seconds(1).0 / rate);
+        let done = free_at + self.per_operation + Span(transfer);
+        self.stalls.map_or(done, |it| it.end(done))
+    }
+}
+
+impl LinkLoss {
+    /// Returns how long retransmissions delay a write of `bytes`. Later segments reveal the loss of
+    /// an earlier one, so on a busy connection only the loss of a retransmission needs a timeout.
+    pub(super) fn delay(self, bytes: usize, is_busy: bool, random: &mut Random) -> Span {
+        if self.drops_full_segments && bytes > SEGMENT_BYTES {
+            return NEVER;
+        }
+        let losses = (0..5)
+            .take_while(|_| random.below(100) < self.percent)
+            .count();
+        Span(RETRANSMIT_WAIT.0 * ((1 << losses.saturating_sub(is_busy.into())) - 1))
+    }
+}

@@ -1,0 +1,175 @@
+//! Connects `cluster::slow_nodes` to the shard: takes its samples, carries the reports to the
+//! controller, proposes its decisions, and logs what operators need to know about a sick node.
+
+use std::collections::BTreeMap;
+
+use thalweg_base::condition::{Condition, DemotedBy};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::slow_nodes::{
+    LatencyMonitor, LatencyReport, LocalSample, PeerSample, REPORT_INTERVAL, SlowNodeDetector,
+};
+use thalweg_cluster::{AUTO_DEMOTE_KEY, Membership, Metadata, MetadataVersion};
+
+use super::machine::Shard;
+use super::message::Message;
+use super::peer_protocol::codec::PeerMessage;
+
+/// An election takes less, so a longer time without a controller is logged.
+const NO_CONTROLLER_MAX: Span = Span::seconds(2);
+
+/// A shard's part in finding slow nodes. All but `monitor` and the report's state is shard 0's.
+#[derive(Debug, Default)]
+pub struct SlowNodes {
+    pub monitor: LatencyMonitor,
+    reported_at: Ticks,
+    was_empty: bool,
+    /// The last reports of the other shards.
+    shards: BTreeMap<ShardId, LatencyReport>,
+    detector: SlowNodeDetector,
+    /// When this node last knew a controller, and whether its loss is logged.
+    controller_seen: Option<(Ticks, bool)>,
+}
+
+impl Shard {
+    /// Takes a sample, and reports if that is due. Runs on each peer tick, which is `paused` late.
+    pub(super) fn sample_latencies(&mut self, paused: Span) {
+        let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) else {
+            return;
+        };
+        let (now, journal, peers) = (self.turn.now.ticks, &self.replicas.journal, &cluster.peers);
+        let acks = cluster.replicator.ack_samples(now);
+        let samples = peers.contacts().map(|(node, contact)| PeerSample {
+            is_live: metadata.is_live(node),
+            is_slow: metadata.is_slow(node),
+            ..peers.latency_sample(node, contact, acks.get(&node).copied(), now)
+        });
+        let (write, stalled) = journal.write_time(now);
+        let local = LocalSample {
+            paused,
+            write,
+            stalled,
+            written_bytes: journal.written_bytes(),
+        };
+        let state = &mut cluster.slow_nodes;
+        state.monitor.sample(local, &Vec::from_iter(samples), now);
+        if now.since(state.reported_at) < REPORT_INTERVAL {
+            return;
+        }
+        state.reported_at = now;
+        let mut report = state.monitor.report(now);
+        state.shards.values().for_each(|it| report.add_shard(it));
+        let is_news =
+            !(std::mem::replace(&mut state.was_empty, report.is_empty()) && report.is_empty());
+        if self.id != ShardId::ZERO {
+            if is_news {
+                (self.turn).send(ShardId::ZERO, Message::Latencies(Box::new(report)));
+            }
+            return;
+        }
+        // Only a report shows that a slow node is well again.
+        let is_due = is_news || metadata.nodes().any(|(node, _)| metadata.is_slow(node));
+        match self.metadata.quorum.leader {
+            _ if !metadata.supports(MetadataVersion::Release0_6) => {}
+            Some(leader) if leader == self.config.node => self.detect_slow_nodes(report),
+            Some(leader) if is_due => {
+                let frame = PeerMessage::Latencies(Box::new(report)).encode();
+                cluster.peers.send_to(leader, frame, now);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_shard_latencies(&mut self, from: ShardId, report: LatencyReport) {
+        if let Some(cluster) = &mut self.cluster {
+            cluster.slow_nodes.shards.insert(from, report);
+        }
+    }
+
+    pub(super) fn on_node_latencies(&mut self, from: NodeId, report: LatencyReport) {
+        if let Some(cluster) = &mut self.cluster {
+            (cluster.slow_nodes.detector).on_report(from, report, self.turn.now.ticks);
+        }
+    }
+
+    /// Decides as the controller, whose own report is `local`.
+    fn detect_slow_nodes(&mut self, local: LatencyReport) {
+        self.on_node_latencies(self.config.node, local);
+        let may_demote = self
+            .metadata
+            .broker_config(&self.config)
+            .number(AUTO_DEMOTE_KEY)
+            == Some(1);
+        let quorum = self.controller.as_mut().and_then(|it| it.quorum());
+        let (Some(cluster), Some(quorum)) = (&mut self.cluster, quorum) else {
+            return;
+        };
+        let Some(metadata) = quorum.proposed() else {
+            return;
+        };
+        for command in (cluster.slow_nodes.detector).decide(metadata, may_demote, self.turn.now) {
+            quorum.propose_as_controller(&command);
+        }
+    }
+
+    /// Logs when this node has lost the controller, and when it has one again. Runs on shard 0.
+    pub(super) fn log_controller(&mut self) {
+        let (Some(cluster), now) = (&mut self.cluster, self.turn.now.ticks) else {
+            return;
+        };
+        let seen = &mut cluster.slow_nodes.controller_seen;
+        match (self.metadata.quorum.leader, *seen) {
+            (Some(leader), before) => {
+                if before.is_some_and(|(_, is_logged)| is_logged) {
+                    thalweg_base::info!("there is a controller again: node {}", leader.0);
+                }
+                *seen = Some((now, false));
+            }
+            (None, Some((at, false))) if now.since(at) >= NO_CONTROLLER_MAX => {
+                *seen = Some((at, true));
+                thalweg_base::warn!(
+                    "there is no controller: until one is elected, the metadata cannot change and \
+                     no partition gets another leader"
+                );
+            }
+            (None, _) => {}
+        }
+    }
+}
+
+/// Logs a change of a node's condition, which has not yet been applied to `metadata`.
+pub(super) fn log_condition(metadata: &Metadata, (node, after): (NodeId, Condition)) {
+    let (before, number) = (metadata.condition(node), node.0);
+    match (after.slow, after.demoted_by) {
+        _ if (after.slow, after.demoted_by) == (before.slow, before.demoted_by) => {}
+        (Some(cause), demoted_by) => thalweg_base::warn!(
+            "node {number} is slow, probably because of its {}, and is {}. {}",
+            cause.name(),
+            demoted_by.map_or("not demoted", |_| "demoted"),
+            cause.remedy()
+        ),
+        (None, Some(DemotedBy::Operator)) if before.slow.is_none() => {
+            thalweg_base::info!("node {number} is demoted by an operator")
+        }
+        (None, _) if before.slow.is_some() => thalweg_base::info!("node {number} is well again"),
+        (None, _) => thalweg_base::info!("node {number} is no longer demoted"),
+    }
+}
+
+/// Logs the ISR shrinks of a change that no node's state explains, before it is applied.
+pub(super) fn log_isr_shrinks(metadata: &Metadata, change: &Membership) {
+    let mut left = BTreeMap::<NodeId, u32>::new();
+    for after in change.sets.iter().filter(|_| change.node.is_none()) {
+        let before = metadata
+            .set(after.id)
+            .into_iter()
+            .flat_map(|it| &it.in_sync);
+        for node in before.filter(|it| !after.is_in_sync(**it)) {
+            *left.entry(*node).or_default() += metadata.set_load(after.id);
+        }
+    }
+    for (node, partitions) in left {
+        if partitions > 0 && metadata.is_live(node) && !metadata.is_demoted(node) {
+            thalweg_base::warn!(node = node.0, partitions, "a replica has left the ISR");
+        }
+    }
+}
