@@ -37,9 +37,10 @@ impl Distance {
     }
 
     /// Returns the part of `delay` that the distance does not explain, or zero if that is unknown.
+    /// A long route's delay varies more, so half as much again is allowed for it.
     pub fn excess(&self, delay: Span) -> Span {
         let distance = self.shortest.into_iter().flatten().min();
-        distance.map_or(Span(0), |it| Span(delay.0.saturating_sub(it.0)))
+        distance.map_or(Span(0), |it| Span(delay.0.saturating_sub(it.0 + it.0 / 2)))
     }
 }
 
@@ -129,10 +130,10 @@ mod tests {
 
         let excess = [300_000, 600_000].map(|ms| {
             distance.on_response(Span::millis(60), at(ms));
-            distance.excess(Span::millis(70))
+            distance.excess(Span::millis(100))
         });
 
-        assert_eq!(excess, [60, 10].map(Span::millis));
+        assert_eq!(excess, [85, 10].map(Span::millis));
     }
 
     #[test]

@@ -351,7 +351,7 @@ impl Replicator {
                 epoch,
                 has_all,
                 ..
-            }) if *leader == set.leader && *epoch == set.epoch => {
+            }) if !leads && *leader == set.leader && *epoch == set.epoch => {
                 *has_all = set.may_lead(self.local_node);
                 return;
             }

@@ -242,9 +242,8 @@ pub fn inject(sim: &mut Sim, fault: Fault, node: usize, other: usize) {
             "fault: link reset"
         }
         Fault::SlowLink if scenario.has(Feature::SlowLinks) => {
-            cluster
-                .net
-                .set_link(node, other, slow_speed(&mut sim.random));
+            let speed = slow_speed(scenario.usual_speed(node, other), &mut sim.random);
+            cluster.net.set_link(node, other, speed);
             "fault: link slow"
         }
         // A new disk needs space for its first files, so only that of a running node fills up.
@@ -262,9 +261,9 @@ pub fn inject(sim: &mut Sim, fault: Fault, node: usize, other: usize) {
     sim.event(event, detail);
 }
 
-fn slow_speed(random: &mut thalweg_base::random::Random) -> LinkSpeed {
+fn slow_speed(usual: LinkSpeed, random: &mut thalweg_base::random::Random) -> LinkSpeed {
     LinkSpeed {
-        delay: Span::millis(pick(random, &[0, 50, 300])),
+        delay: usual.delay.max(Span::millis(pick(random, &[0, 50, 300]))),
         connection_delay_max: Span::millis(pick(random, &[0, 100, 400])),
         bytes_per_second: pick(random, &[None, Some(200_000)]),
     }

@@ -11,7 +11,7 @@ use thalweg_base::condition::DemotedBy;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::balance::BalanceRequest;
-use thalweg_runtime::sim::{DiskSpeed, LinkSpeed};
+use thalweg_runtime::sim::DiskSpeed;
 
 const SICK: &str = "fault: node sick";
 const OVERLOAD: &str = "fault: all disks slow";
@@ -47,7 +47,8 @@ impl SickNodes {
         match random.below(400) {
             0 | 1 => {
                 let sickness = Sickness::draw(random, 400_000);
-                sim.cluster.sicken(node, sickness, |_| LinkSpeed::default());
+                let usual = |from| sim.scenario.usual_speed(from, node);
+                sim.cluster.sicken(node, sickness, usual);
                 sim.event(SICK, format_args!("node {node}: {sickness:?}"));
             }
             2 if random.one_in(3) => {
