@@ -108,6 +108,8 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.coordinator.loader",
     "thalweg.shard.disk_retention",
     "thalweg.shard.health",
+    "thalweg.shard.health.slow_nodes",
+    "thalweg.shard.health.storage",
     "thalweg.shard.listener_updates",
     "thalweg.shard.membership",
     "thalweg.shard.metadata",

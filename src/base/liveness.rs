@@ -99,7 +99,7 @@ pub const LINK_LOST_MAX: Span = Span::millis(100);
 /// longer.
 pub const LAG_MAX: Span = Span::seconds(1);
 
-/// A leader whose records have reached no follower for this long resigns in favor of another replica.
+/// A leader whose records have reached no follower for this long resigns.
 pub const ISOLATION_MAX: Span = Span::seconds(3);
 
 /// Ticks without write progress, about 1.5 s, after which a disk counts as hung. Counting ticks

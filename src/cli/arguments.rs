@@ -110,7 +110,8 @@ pub enum Command {
         after_help = "Example:\n  thalweg acl grant --user alice --producer --topic orders"
     )]
     Acl(AclCommand),
-    /// Operate a cluster: status, verify, balance, remove-node, elect, recover, set-aside.
+    /// Operate a cluster: status, verify, balance, demote, promote, remove-node, elect, recover,
+    /// set-aside.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),
     /// Copy a Kafka cluster with its offsets: check, run, status, verify, move-group, promote,
@@ -185,7 +186,7 @@ pub enum Cluster {
     /// Make a node lead nothing and be awaited by nobody, while it keeps its replicas.
     ///
     /// No record is lost. The node goes on copying, and is in the ISR only where a partition needs
-    /// it for min.insync.replicas. The demotion lasts until 'cluster promote', also after a restart.
+    /// it for min.insync.replicas. That lasts until 'cluster promote', also after a restart.
     #[command(after_help = "Example:\n  thalweg cluster demote 3")]
     Demote(Demotion),
     /// End the demotion of a node.

@@ -1,6 +1,6 @@
 //! Journal metrics.
 
-use thalweg_base::{Metric, Now, Reading};
+use thalweg_base::{Metric, Now, Reading, Span, Ticks};
 
 use super::entry::StreamId;
 use super::index::changes::{ChangedStreams, Generation, StreamChanges};
@@ -145,6 +145,17 @@ static DAMAGED_READS: Metric = Metric::counter(
 );
 
 impl Journal {
+    /// Returns how long the device takes for a write group now, and for how long it has completed
+    /// none. Both are zero if it is idle.
+    pub fn write_time(&self, now: Ticks) -> (Span, Span) {
+        (self.writer.speed).write_time(self.writer.oldest_write(), now)
+    }
+
+    /// Returns the bytes of the write groups since the journal was opened.
+    pub fn written_bytes(&self) -> u64 {
+        self.writer.counts().written.0
+    }
+
     /// Lists the streams whose entries or size have changed from `since` on, in no order, if there
     /// are at most `max`. The first call starts the tracking.
     pub fn changed_since(&mut self, since: Generation, max: usize, now: Now) -> ChangedStreams {

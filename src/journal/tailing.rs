@@ -10,6 +10,7 @@ use thalweg_base::crc::crc32c;
 use super::entry::{Entry, EntryHead, Index, Sequence, Slice, StreamId};
 use super::format::group::{HEADER_BYTES, Header, Kind, ROW_BYTES, Row, get_u64};
 use super::journal::Journal;
+use super::write::backlog::BacklogShare;
 
 /// A write group that is still in memory, or its last rows.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +52,33 @@ pub struct TailEntry<'a> {
 }
 
 impl Journal {
+    /// Returns the bytes that one connection or other source should have waiting for the device.
+    #[inline]
+    pub fn backlog_limit(&self) -> usize {
+        self.writer.speed.limit() as usize
+    }
+
+    /// Returns whether a source of records may stage `bytes` more. If not, it must ask again after
+    /// the next disk operation.
+    #[inline]
+    pub fn admits(&self, share: &mut BacklogShare, bytes: impl FnOnce() -> usize) -> bool {
+        let (writer, limit) = (&self.writer, self.writer.speed.limit());
+        writer.unwritten_bytes() <= limit
+            || share.admits(
+                bytes() as u64,
+                limit,
+                writer.written(),
+                writer.newest_staged(),
+            )
+    }
+
+    /// Seals the open write group, so that followers get it without waiting for the local device.
+    pub fn seal(&mut self) {
+        if self.writer.is_running() && !self.writer.is_closing() {
+            self.writer.seal_open_rows();
+        }
+    }
+
     /// Returns the newest sealed write group, which may not be written yet.
     pub fn sealed(&self) -> Sequence {
         Sequence(self.staged().0 - 1)

@@ -45,7 +45,7 @@ impl Distance {
 }
 
 impl RoundTrips {
-    /// Returns how long a ping takes now, and for how long one has been owed without any response.
+    /// Returns how long a ping takes now, and for how long no pending one was answered.
     pub fn current(&self, now: Ticks) -> (Span, Span) {
         let (answered_at, took) = self.answered.back().copied().unwrap_or_default();
         let is_recent = now.since(answered_at) < SUSPECT_SILENCE;

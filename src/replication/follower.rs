@@ -38,8 +38,8 @@ fn is_from_leader(frame: &Frame) -> bool {
 }
 
 impl Receiving {
-    /// Queues a frame. An acknowledgement or a refusal overtakes the records that wait for the local disk, or a
-    /// leader with a slow disk could not even learn that a follower is ready to take over.
+    /// Queues a frame. An acknowledgement or a refusal overtakes the records that wait for the
+    /// local disk, or a leader with a slow disk would not learn that a follower can take over.
     #[inline]
     pub fn add_frame(&mut self, frame: Frame) {
         let is_ack = matches!(
@@ -168,7 +168,7 @@ impl Replicator {
             .links
             .get_mut(&from)
             .map(|it| &mut it.receiving.backlog);
-        if share.is_some_and(|it| !it.admits(storage.journal, bytes)) {
+        if share.is_some_and(|it| !storage.journal.admits(it, bytes)) {
             return Err(FrameError::RetryLater);
         }
         let copy = self.store_all(from, entries, storage, now)?;

@@ -401,7 +401,7 @@ impl Sending {
         self.unacknowledged.front().map(|(_, _, since)| *since)
     }
 
-    /// Returns for how long the follower has owed an acknowledgement without sending any.
+    /// Returns for how long frames have been pending without any acknowledgement.
     pub fn stalled_for(&self, now: Ticks) -> Span {
         (self.waits_since()).map_or(Span(0), |since| now.since(since.max(self.progressed)))
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
+use thalweg_base::limits::RELAXED_LINGER;
 use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
 use thalweg_cluster::slow_nodes::AckSample;
 
@@ -71,7 +72,9 @@ impl Replicator {
                 continue;
             };
             let sample = samples.entry(peer.node).or_default();
-            sample.delay = sample.delay.max(delay);
+            // A follower may hold back the flush of relaxed records.
+            let linger = RELAXED_LINGER.0 * u64::from(sending.copies.last_frame > 0);
+            sample.delay = sample.delay.max(Span(delay.0.saturating_sub(linger)));
             sample.stalled = sample.stalled.max(sending.stalled_for(now));
             sample.is_copying |= sending.catch_up.is_copying(now);
         }

@@ -15,7 +15,7 @@ use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_log::LeaderEpoch;
 
-/// A follower that owes an acknowledgement for this long is stalled.
+/// A follower that acknowledges no pending frame for this long is stalled.
 const STALLED_MIN: Span = Span::millis(250);
 /// The wait doubles after each resignation, up to 96 s, because the next leader may be no better.
 const DOUBLINGS_MAX: u32 = 5;

@@ -27,7 +27,8 @@ use thalweg_runtime::{Actions, BlockPool};
 
 use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
-use super::health::{StorageStatus, log_refusal};
+use super::health::slow_nodes::SlowNodes;
+use super::health::storage::{StorageStatus, log_refusal};
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::MetadataCopy;
@@ -36,7 +37,6 @@ use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::relayed_links::RelayedLinks;
-use super::slow_nodes::SlowNodes;
 use super::stop::ControlledShutdown;
 use super::timers::Timer;
 

@@ -9,8 +9,8 @@
 //! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`
 //! runs groups, `share_partitions` tracks acquired records, and `metadata` tracks partition
 //! ownership. Each submodule owns its state and is passed what else it needs, mainly the `turn`;
-//! only `api`, `changes`, `metrics`, `shard_moves` and `workarounds` know `Shard`. The files
-//! in this directory route messages and hold the logic that spans submodules.
+//! only `api`, `changes`, `health`, `metrics`, `shard_moves` and `workarounds` know `Shard`. The
+//! files in this directory route messages and hold the logic that spans submodules.
 //!
 //! A request passes through:
 //!
@@ -66,7 +66,6 @@ mod membership;
 mod quorum;
 mod relayed_links;
 mod shard_moves;
-mod slow_nodes;
 mod start;
 mod stop;
 mod tick;

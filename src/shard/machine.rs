@@ -347,7 +347,7 @@ impl Shard {
         let bytes_max = self.replicas.journal.backlog_limit();
         loop {
             let is_busy = self.requests.calls.is_busy();
-            let Some(frame) = self.clients.next_frame(id, (is_busy, bytes_max), now) else {
+            let Some(frame) = self.clients.next_frame(id, is_busy, bytes_max, now) else {
                 break;
             };
             self.on_frame(id, frame.bytes);

@@ -18,10 +18,10 @@ use thalweg_wire::awaited::Awaited;
 
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
+use super::health::slow_nodes::{log_condition, log_isr_shrinks};
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::controller::Controller;
-use super::slow_nodes::{log_condition, log_isr_shrinks};
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
@@ -69,7 +69,7 @@ impl Shard {
         // Changes that a starting node catches up on are no news.
         let is_news = quorum.is_some() && self.metadata.is_current;
         if let Some(metadata) = self.metadata.image().filter(|_| is_news) {
-            (membership.condition.into_iter()).for_each(|it| log_condition(metadata, it));
+            (membership.condition.into_iter()).for_each(|it| log_condition(metadata, it.0, it.1));
             if leads {
                 log_isr_shrinks(metadata, membership);
             }

@@ -445,8 +445,9 @@ fn is_unfit(metadata: &Metadata, node: NodeId) -> bool {
 /// Returns the voter that should be the next controller: a healthy one with the longest log.
 fn best_successor(peers: &Peers, quorum: &QuorumLog, now: Ticks) -> Option<NodeId> {
     let metadata = quorum.metadata();
-    let is_heard = |it: &Contact| it.link.is_some() && !it.is_silent(now);
-    let can_lead = |it: &NodeId| metadata.is_live(*it) && peers.contact(*it).is_some_and(is_heard);
+    let is_responsive = |it: &Contact| it.link.is_some() && !it.is_silent(now);
+    let can_lead =
+        |it: &NodeId| metadata.is_live(*it) && peers.contact(*it).is_some_and(is_responsive);
     let voters = quorum.voters().voters.iter().copied().filter(can_lead);
     voters.max_by_key(|it| {
         (
@@ -471,9 +472,14 @@ fn hand_over_if_due(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Tic
     }
 }
 
-/// Returns true if the silence of these nodes may be this node's own fault, because all of its other
-/// links lose packets too.
-fn doubts_own_links(cluster: &ClusterState, silent: &[(NodeId, u64)], now: Ticks) -> bool {
+/// Returns true if the silence of these nodes may be this node's own fault, because all of its
+/// other links lose packets too, or it is known to be slow.
+fn doubts_links(
+    cluster: &ClusterState,
+    is_slow: bool,
+    silent: &[(NodeId, u64)],
+    now: Ticks,
+) -> bool {
     let has_exited = |(node, process): &(NodeId, u64)| {
         let contact = cluster.peers.contact(*node);
         contact.is_none_or(|it| it.has_ended || it.process != *process)
@@ -484,7 +490,7 @@ fn doubts_own_links(cluster: &ClusterState, silent: &[(NodeId, u64)], now: Ticks
     !silent.is_empty()
         && !silent.iter().any(has_exited)
         && others.peek().is_some()
-        && others.all(|(node, _)| cluster.slow_nodes.monitor.has_lost_packets(node, now))
+        && (is_slow || others.all(|it| cluster.slow_nodes.monitor.has_lost_packets(it.0, now)))
         && !is_planted("a controller trusts its links")
 }
 
@@ -520,7 +526,7 @@ fn fences(
             Liveness::Failed => all.push((node, member.process)),
         }
     }
-    let is_in_doubt = doubts_own_links(cluster, &all, now);
+    let is_in_doubt = doubts_links(cluster, quorum.metadata().is_slow(local_node), &all, now);
     let must_wait = is_in_doubt || is_undecided && !all.is_empty();
     if timeouts.delays_fencing(must_wait, now) {
         // Nodes that are all in doubt must not pass the role on for ever.

@@ -39,6 +39,8 @@ TURNS = 'thalweg_turn_seconds_bucket{le="%s"}'
 LAG = 'thalweg_group_lag_seconds{group="g",topic="t"}'
 STALLED = 'thalweg_group_status{group="g",status="stalled"}'
 HELD = 'thalweg_cleanup_held{reason="%s"}'
+SLOW = 'thalweg_node_slow_%s{node="2000"}'
+CAUSES = ("disk", "process", "network")
 DISK_AGE = "thalweg_retention_disk_age_seconds"
 #: Each node's series. Where an alert has a limit, they are close to it.
 HEALTHY: dict[str, float | Rate] = {
@@ -66,6 +68,7 @@ HEALTHY: dict[str, float | Rate] = {
     "thalweg_offline_partitions": 0,
     "thalweg_under_min_isr_partitions": 0,
     "thalweg_under_replicated_partitions": 0,
+    **{SLOW % cause: 0 for cause in CAUSES},
     "thalweg_damaged_ranges": 0,
     "thalweg_gap_ranges": 0,
     "thalweg_set_aside_copies": 0,
@@ -76,6 +79,7 @@ HEALTHY: dict[str, float | Rate] = {
 }
 FAULTS: list[tuple[str, Fault]] = [
     ("NodeDown", Fault(1, {"up": 0})),
+    *(("NodeSlow", Fault(1, {SLOW % cause: 1})) for cause in CAUSES),
     ("JournalFailed", Fault(0, {"thalweg_journal_failed": 1})),
     ("DamagedReads", Fault(0, {"thalweg_journal_damaged_reads_total": 4})),
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 49})),

@@ -62,7 +62,7 @@ const LAYERED: &[Layered] = &[
         module: "shard",
         facade: (
             "Shard",
-            "api changes metrics shard_moves testing workarounds",
+            "api changes health metrics shard_moves testing workarounds",
         ),
         shared: "reservation timers",
         submodules: &[
@@ -88,6 +88,7 @@ const LAYERED: &[Layered] = &[
                 "config coordinator partitions message turn",
             ),
             ("shard_moves", "config message turn partitions machine stop"),
+            ("health", "message turn peer_protocol machine"),
             (
                 "metrics",
                 "connection clients partitions metadata coordinator peer_protocol view api \

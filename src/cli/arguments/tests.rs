@@ -155,6 +155,10 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         if name == "cluster balance" {
             continue;
         }
+        // Kafka demotes no node; `tests/nodes/sick_nodes.py` runs these commands.
+        if ["cluster demote", "cluster promote"].contains(&name) {
+            continue;
+        }
         // Kafka sets no records aside; `tests/nodes/last_copy.py` runs these commands.
         if name.starts_with("cluster set-aside ") {
             continue;

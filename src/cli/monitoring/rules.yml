@@ -155,13 +155,25 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are below min.insync.replicas, and reject acks=all."
           description: "`thalweg cluster status` shows them, and what to do."
+      - alert: ThalwegNodeSlow
+        # Only the controller reports these, and it may change.
+        expr: >-
+          max by (job, node, cause) (
+          label_replace(thalweg_node_slow_disk, "cause", "disk", "", "")
+          or label_replace(thalweg_node_slow_process, "cause", "process", "", "")
+          or label_replace(thalweg_node_slow_network, "cause", "network", "", "")) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.node }} is slow, probably because of its {{ $labels.cause }}."
+          description: "`thalweg cluster status` shows if it is demoted, and what to check."
       - alert: ThalwegPartitionsUnderReplicated
         expr: sum by (job) (thalweg_under_replicated_partitions) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions lack an in-sync replica."
-          description: "A node is down or is not catching up. `thalweg cluster status` shows which."
+          description: "A node is down, demoted or behind. `thalweg cluster status` shows which."
       - alert: ThalwegRepairWaiting
         expr: sum by (job, instance) (thalweg_damaged_ranges) > 0
         for: 10m

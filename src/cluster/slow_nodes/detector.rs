@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{FACTOR, LATE_MS, LatencyReport, WINDOW};
+use super::report::{FACTOR, LATE_MS, LatencyReport, PeerTimes, WINDOW};
 use crate::command::Command;
 use crate::demotion::ConditionCommand;
 use crate::metadata::Metadata;
@@ -43,7 +43,7 @@ pub struct SlowNodeDetector {
 struct Evidence<'a> {
     node: NodeId,
     /// Its last report, which is old if it is silent.
-    own: &'a LatencyReport,
+    reported: &'a LatencyReport,
     /// The fresh reports of the other nodes, except those that are slow themselves.
     others: Vec<(NodeId, &'a LatencyReport)>,
     metadata: &'a Metadata,
@@ -67,7 +67,7 @@ impl SlowNodeDetector {
             let is_witness = |it: &(NodeId, _)| it.0 != node && !metadata.is_slow(it.0);
             let evidence = Evidence {
                 node,
-                own: self.reports.get(&node).map_or(&none, |it| &it.1),
+                reported: self.reports.get(&node).map_or(&none, |it| &it.1),
                 others: fresh.iter().copied().filter(is_witness).collect(),
                 metadata,
             };
@@ -101,29 +101,31 @@ impl SlowNodeDetector {
 
 impl Evidence<'_> {
     fn cause(&self) -> Option<SlowCause> {
-        let (node, own) = (self.node, self.own);
+        let (node, reported) = (self.node, self.reported);
         let is_accused = (self.others.iter()).any(|it| it.1.of(node).late_ms >= LATE_MS);
-        if !is_accused && own.late_ms < LATE_MS {
+        if !is_accused && reported.late_ms < LATE_MS {
             return None;
         }
-        if is_planted("one accuser is enough") {
+        if is_planted("any queue is a sickness") {
             return Some(SlowCause::Network);
         }
-        let is_heavy = own.write_rate >= HEAVY_RATE;
-        let is_loaded = is_heavy || self.copying_ms() >= NOISE_MS;
-        let is_paused = own.paused_ms >= NOISE_MS;
-        let is_disk_slow = own.disk_delay >= DISK_DELAY_MIN;
+        let is_heavy = reported.write_rate >= HEAVY_RATE;
+        let late_ms = self.others.iter().map(|it| it.1.of(node).late_ms);
+        let is_loaded =
+            is_heavy || late_ms.fold(reported.late_ms, u64::max) < LATE_MS + self.copying_ms();
+        let is_paused = reported.paused_ms >= NOISE_MS;
+        let is_disk_slow = reported.disk_delay >= DISK_DELAY_MIN;
         if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
             Some(SlowCause::Process)
         } else if is_disk_slow && self.stands_out(|it| it.disk_delay) {
-            (!is_loaded || own.longest_write_ms >= STALLED_WRITE_MS).then_some(SlowCause::Disk)
+            (!is_loaded || reported.longest_write_ms >= STALLED_WRITE_MS).then_some(SlowCause::Disk)
         } else {
             (!is_heavy && !is_paused && self.is_network_slow()).then_some(SlowCause::Network)
         }
     }
 
     fn stands_out(&self, time: fn(&LatencyReport) -> u64) -> bool {
-        (self.others.iter()).all(|it| time(self.own) / FACTOR >= time(it.1))
+        (self.others.iter()).all(|it| time(self.reported) / FACTOR >= time(it.1))
     }
 
     /// Returns for how long the node was catching up.
@@ -133,9 +135,9 @@ impl Evidence<'_> {
     }
 
     fn is_network_slow(&self) -> bool {
-        let (node, own) = (self.node, self.own);
+        let (node, reported) = (self.node, self.reported);
         let is_compared = |other: NodeId| other != node && !self.metadata.is_slow(other);
-        let served = own.peers.values().map(|it| it.copying_ms).max();
+        let served = reported.peers.values().map(|it| it.copying_ms).max();
         let excused_ms = self.copying_ms().max(served.unwrap_or(0));
         let accusers = self.others.iter().filter(|(_, report)| {
             let times = report.of(node);
@@ -148,15 +150,21 @@ impl Evidence<'_> {
         match Vec::from_iter(accusers)[..] {
             [] => false,
             // Two nodes that find each other late do not say which of them is at fault.
-            [(only, _)] => own.of(*only).link_ms >= NOISE_MS && own.of(*only).late_ms < NOISE_MS,
+            [(only, _)] => {
+                reported.of(*only).link_ms >= NOISE_MS && reported.of(*only).late_ms < NOISE_MS
+            }
             _ => true,
         }
     }
 
-    /// Returns whether the node is not late by its own report, nor by that of a witness. `fresh`
-    /// must show that some other node reports at all.
+    /// Returns whether no report has the node late for a reason for which it could be named.
+    /// `fresh` must show that some other node reports at all.
     fn is_well(&self, fresh: &[(NodeId, &LatencyReport)]) -> bool {
-        let mut late = self.others.iter().map(|it| it.1.of(self.node).late_ms);
-        fresh.len() > 1 && self.own.late_ms < NOISE_MS && late.all(|it| it < NOISE_MS)
+        let reported = self.reported;
+        let has_cause = reported.paused_ms >= NOISE_MS || reported.disk_delay >= DISK_DELAY_MIN / 3;
+        let mut times = self.others.iter().map(|it| it.1.of(self.node));
+        let is_late =
+            |it: PeerTimes| it.late_ms >= NOISE_MS && (has_cause || it.link_ms >= NOISE_MS);
+        fresh.len() > 1 && reported.late_ms < NOISE_MS && !times.any(is_late)
     }
 }

@@ -41,7 +41,7 @@ pub struct LocalSample {
 pub struct AckSample {
     /// How long its acknowledgements take.
     pub delay: Span,
-    /// How long it has owed one without sending any.
+    /// For how long one has been pending without any arriving.
     pub stalled: Span,
     pub is_copying: bool,
 }
@@ -161,14 +161,14 @@ impl LatencyMonitor {
         if is_replaced || !peer.is_live {
             (self.buckets.iter_mut()).for_each(|it| _ = it.1.peers.remove(&peer.node));
         }
-        if peer.ping.is_some_and(|it| it.0 >= RETRANSMIT_MIN) {
+        if peer.queued.max(peer.ping.unwrap_or_default().0) >= RETRANSMIT_MIN {
             history.retransmitted_at = Some(now);
         }
         if peer.silence < SUSPECT_SILENCE {
             if std::mem::take(&mut history.is_in_outage) {
                 history.outage_ended = Some(now);
             }
-        // A node that hears nobody is itself the one that is cut off.
+        // A node that receives from nobody is itself the one that is cut off.
         } else if peer.process != 0 && all.iter().any(|it| it.silence.0 < SUSPECT_SILENCE.0 / 2) {
             history.is_in_outage |= peer.silence >= OUTAGE_MIN;
             if (history.outage_ended).is_some_and(|at| now.since(at) < FLAP_WINDOW) {

@@ -96,7 +96,7 @@ fn slow_disk(observer: NodeId, local: &mut LocalSample, peers: &mut [PeerSample]
 }
 
 #[test]
-fn each_cause_is_told_from_the_others() {
+fn each_cause_is_distinguished() {
     assert_eq!(cause_of(slow_disk), Some(SlowCause::Disk));
     let throttled: Fault = |observer, local, peers, _| {
         local.paused = Span::millis(if observer == SICK { 40 } else { 0 });
@@ -105,6 +105,16 @@ fn each_cause_is_told_from_the_others() {
     assert_eq!(cause_of(throttled), Some(SlowCause::Process));
     let lossy: Fault = |_, _, peers, _| sick(peers).for_each(delay_link);
     assert_eq!(cause_of(lossy), Some(SlowCause::Network));
+}
+
+#[test]
+fn a_catch_up_excuses_a_slow_disk_only_while_it_lasts() {
+    let returns: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        sick(peers).for_each(|it| it.ack.get_or_insert_default().is_copying = ms < 2_000);
+    };
+
+    assert_eq!(Nodes::new().seconds_until_change(returns), Some(3));
 }
 
 #[test]

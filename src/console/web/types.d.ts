@@ -164,6 +164,9 @@ interface NodeStatus {
   state: string;
   roles: string;
   is_voter: boolean;
+  is_stopped: boolean;
+  slow_cause: "disk" | "process" | "network" | null;
+  demoted_by: "operator" | "controller" | null;
   may_stop: boolean;
   leads: number;
 }

@@ -6,8 +6,7 @@
 use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, STAGED_BYTES_MAX};
 use thalweg_base::{ByteCount, Span, Ticks, is_planted};
 
-use super::device::oldest_write;
-use crate::{Journal, Sequence};
+use crate::entry::Sequence;
 
 /// The time that each source of records may occupy the device for.
 const BACKLOG_TIME: Span = Span::millis(100);
@@ -45,6 +44,27 @@ impl Default for DeviceSpeed {
 }
 
 impl DeviceSpeed {
+    #[inline]
+    pub fn limit(&self) -> u64 {
+        if is_planted("staging ignores time") {
+            u64::MAX
+        } else {
+            self.limit
+        }
+    }
+
+    /// Returns how long a write takes now, and for how long none has ended. `began` is the start of
+    /// the oldest pending one.
+    pub fn write_time(&self, began: Option<Ticks>, now: Ticks) -> (Span, Span) {
+        let ((ended, took), began) = (self.last, began.unwrap_or(now));
+        let last = if now.since(ended) < LAST_WRITE_MAX {
+            took
+        } else {
+            Span(0)
+        };
+        (last.max(now.since(began)), now.since(began.max(ended)))
+    }
+
     pub fn on_done(&mut self, length: ByteCount, began: Ticks, now: Ticks) {
         let took = now.since(began);
         self.last = (now, took);
@@ -59,55 +79,21 @@ impl DeviceSpeed {
 }
 
 impl BacklogShare {
-    /// Returns whether the source may stage more, and counts the `bytes` if so. If not, it must ask
-    /// again after the next disk operation.
-    #[inline]
-    pub fn admits(&mut self, journal: &Journal, bytes: impl FnOnce() -> usize) -> bool {
-        let writer = &journal.writer;
-        if writer.unwritten_bytes() <= writer.speed.limit || is_planted("staging ignores time") {
-            return true;
+    /// Returns whether the source may add to a backlog, and counts the `bytes` if so. The backlog
+    /// ends with the write group `newest`, and those up to `written` have left it.
+    pub(crate) fn admits(
+        &mut self,
+        bytes: u64,
+        limit: u64,
+        written: Sequence,
+        newest: Sequence,
+    ) -> bool {
+        if self.since <= written {
+            (self.bytes, self.since) = (0, newest);
         }
-        if self.since <= writer.written() {
-            (self.bytes, self.since) = (0, writer.newest_staged());
-        }
-        let has_capacity = self.bytes < writer.speed.limit;
-        self.bytes += if has_capacity { bytes() as u64 } else { 0 };
+        let has_capacity = self.bytes < limit;
+        self.bytes += if has_capacity { bytes } else { 0 };
         has_capacity
-    }
-}
-
-impl Journal {
-    /// Returns the bytes that one connection or other source should have waiting for the device.
-    #[inline]
-    pub fn backlog_limit(&self) -> usize {
-        match is_planted("staging ignores time") {
-            true => usize::MAX,
-            false => self.writer.speed.limit as usize,
-        }
-    }
-
-    /// Returns how long the device takes for a write group now, and for how long it has completed
-    /// none. Both are zero if it is idle.
-    pub fn write_time(&self, now: Ticks) -> (Span, Span) {
-        let (ended, took) = self.writer.speed.last;
-        let last = (now.since(ended) < LAST_WRITE_MAX).then_some(took);
-        let began = oldest_write(&self.writer).unwrap_or(now);
-        (
-            last.unwrap_or_default().max(now.since(began)),
-            now.since(began.max(ended)),
-        )
-    }
-
-    /// Seals the open write group, so that followers get it without waiting for the local device.
-    pub fn seal(&mut self) {
-        if self.writer.is_running() && !self.writer.is_closing() {
-            self.writer.seal_open_rows();
-        }
-    }
-
-    /// Returns the bytes of the write groups since the journal was opened.
-    pub fn written_bytes(&self) -> u64 {
-        self.writer.counts().written.0
     }
 }
 

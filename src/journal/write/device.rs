@@ -211,6 +211,15 @@ impl Writer {
         }
     }
 
+    /// Returns when the oldest pending write or flush of a group began.
+    pub fn oldest_write(&self) -> Option<Ticks> {
+        let began = self.in_flight.values().filter_map(|it| match it {
+            Purpose::Group { began, .. } | Purpose::Flush { began } => Some(*began),
+            Purpose::Superblock { .. } | Purpose::Footer { .. } => None,
+        });
+        began.min()
+    }
+
     /// Handles the completion of a disk operation other than a read.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let ticket = done.ticket;
@@ -306,15 +315,6 @@ impl Writer {
         );
         self.failure.get_or_insert(error);
     }
-}
-
-/// Returns when the oldest pending write or flush of a group began.
-pub(super) fn oldest_write(writer: &Writer) -> Option<Ticks> {
-    let began = writer.in_flight.values().filter_map(|it| match it {
-        Purpose::Group { began, .. } | Purpose::Flush { began } => Some(*began),
-        Purpose::Superblock { .. } | Purpose::Footer { .. } => None,
-    });
-    began.min()
 }
 
 fn short_write(file: FileId, at: Position) -> DiskError {

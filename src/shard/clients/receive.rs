@@ -127,7 +127,8 @@ impl Clients {
     pub fn next_frame(
         &mut self,
         id: ConnectionId,
-        (is_busy, bytes_max): (bool, usize),
+        is_busy: bool,
+        bytes_max: usize,
         now: Ticks,
     ) -> Option<Frame> {
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());

@@ -167,10 +167,8 @@ impl ReplicaManager {
                 return None;
             }
             let token = (pending.wait != AckWait::Nothing).then(|| self.acks.next_token());
-            let appended = match self
-                .backlog
-                .admits(&self.journal, || part.batch.bytes.len())
-            {
+            let bytes = || part.batch.bytes.len();
+            let appended = match self.journal.admits(&mut self.backlog, bytes) {
                 true => self.append_in_order(&part, &mut pending.check, token, now),
                 false => Err(JournalError::Busy.into()),
             };

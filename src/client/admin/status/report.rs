@@ -18,6 +18,7 @@ pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
             "roles": node.role.name(),
             "state": state(node),
             "description": node.state(),
+            "is_stopped": node.condition.is_stopped,
             "slow_cause": node.condition.slow,
             "demoted_by": node.condition.demoted_by,
             "is_voter": status.voters.contains(&node.id),

@@ -152,7 +152,8 @@ fn a_node_campaigns_only_once_its_snapshot_is_durable() {
     quorum.campaign();
     assert_eq!(quorum.node.raft.state, StateRole::Follower);
 
-    quorum.on_persisted(step.number);
+    let last = quorum.step().unwrap_or(step);
+    quorum.on_persisted(last.number);
     (0..2 * ELECTION_TICKS).for_each(|_| quorum.tick());
     assert_eq!(quorum.node.raft.state, StateRole::PreCandidate);
 }

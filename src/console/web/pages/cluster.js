@@ -80,9 +80,12 @@ function merge(cluster, rows) {
 /** Returns a node's state and its tone. @param {MapNode} node */
 function stateOf({ status, figures }) {
   if (figures?.is_disk_full && !figures.is_silent) return ["Disk full", "bad"];
+  if (status?.is_stopped) return ["Stopped", "warn"];
   if (status && status.state !== "up") {
     return [words(status.state), status.state === "empty" ? "warn" : "bad"];
   }
+  if (status?.slow_cause) return [`Slow ${status.slow_cause}`, "warn"];
+  if (status?.demoted_by) return ["Demoted", "warn"];
   if (figures?.is_silent) return ["Silent", "warn"];
   return figures?.is_ready === false ? ["Not ready", "warn"] : ["Up", "good"];
 }
@@ -171,6 +174,7 @@ function nodeCard(node) {
     status?.address,
     node.isController ? "controller" : status?.is_voter && "voter",
     status?.roles === "controller" && "no clients",
+    status?.slow_cause && status.demoted_by && "demoted",
     figures?.is_local && "this console",
   ];
   const isOld = figures?.is_silent;

@@ -235,7 +235,7 @@ impl Scenario {
         cluster.encrypting = self.encrypting_nodes().unwrap_or_default();
         cluster.authenticates = self.secured.is_some();
         cluster.logins = self.secured.map(Secured::logins);
-        for (from, to) in pairs(self.nodes()) {
+        for (from, to) in pairs(self.nodes() + super::members::SPARES) {
             cluster.net.set_link(from, to, self.usual_speed(from, to));
         }
         let turn_delay_max = Span::micros(pick(random, &[2, 500, 2_000, 2_000, 5_000, 5_000]));

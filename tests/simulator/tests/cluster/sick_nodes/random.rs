@@ -52,7 +52,8 @@ impl Run {
         }
         let has_one_leader = random.one_in(3);
         println!("seed {seed}: {nodes} nodes, {shards} shards, {distance:?}, {has_one_leader}");
-        let mut load = Load::start(cluster, &[]);
+        let relaxed = [("flush.ms", "1000")];
+        let mut load = Load::start(cluster, &relaxed[..usize::from(seed % 5 == 4)]);
         let busy = random.below(nodes as u64) as i32;
         for partition in (0..nodes as i32).filter(|it| !has_one_leader || *it == busy) {
             load.add_producer(partition, RECORD_BYTES, Some(INTERVAL));
@@ -230,6 +231,13 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 #[test]
 fn no_node_is_demoted_unless_it_is_sick() {
     check_seeds(6, no_sick_node);
+}
+
+#[test]
+#[should_panic(expected = "named")]
+fn a_detector_that_takes_any_queue_for_a_sickness_is_noticed() {
+    let _planted = thalweg_base::plant::plant("any queue is a sickness");
+    (0..20).for_each(no_sick_node);
 }
 
 #[test]

@@ -11,9 +11,9 @@ use thalweg_journal::{Journal, JournalError};
 use thalweg_log::LogError;
 use thalweg_replication::{Health, JournalSample};
 
-use super::machine::Shard;
-use super::message::Message;
-use super::turn::Turn;
+use crate::machine::Shard;
+use crate::message::Message;
+use crate::turn::Turn;
 
 /// The retry interval for a storage report that has not reached the metadata.
 const REPORT_RETRY: Span = Span::seconds(1);
@@ -50,7 +50,7 @@ fn should_report(before: Option<u8>, now: Option<u8>) -> bool {
 }
 
 /// Logs the error for which this follower has refused the records of a replica set.
-pub(super) fn log_refusal(set: SetId, error: LogError) {
+pub(crate) fn log_refusal(set: SetId, error: LogError) {
     let advice = match error {
         LogError::Journal(JournalError::TooLarge { .. }) => {
             ": a batch is larger than the segments of this data directory. It rejoins when the \
@@ -68,7 +68,7 @@ pub(super) fn log_refusal(set: SetId, error: LogError) {
 impl StorageStatus {
     /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
     /// peer tick. `is_behind` is true if other nodes have stored what this journal has not.
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         shard: ShardId,
         journal: &Journal,
@@ -104,7 +104,7 @@ impl StorageStatus {
     }
 
     /// Returns this node's offline shards, and the free space of its fullest disk if it is low.
-    pub(super) fn report(&self) -> StorageReport {
+    pub(crate) fn report(&self) -> StorageReport {
         let offline = self.offline.iter().copied().collect();
         (offline, self.shard_space.values().min().copied())
     }
@@ -125,7 +125,7 @@ impl Shard {
     /// Tells all shards of a standalone node when this shard's disk fills up or has space again,
     /// since any of them may receive DescribeCluster. Runs in each turn that uses the journal.
     #[inline]
-    pub(super) fn announce_full_disk(&mut self) {
+    pub(crate) fn announce_full_disk(&mut self) {
         let is_so = self.replicas.journal.is_full();
         if self.cluster.is_none() && is_so != self.metadata.full.contains(&self.id) {
             self.turn.broadcast(|| Message::Troubled { is_so });
@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// Records that a shard's storage went offline or recovered. In a cluster, runs on shard 0.
-    pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
+    pub(crate) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
         let offline = match &mut self.cluster {
             Some(cluster) => &mut cluster.storage.offline,
             None => &mut self.metadata.full,
@@ -148,7 +148,7 @@ impl Shard {
     }
 
     /// Records a shard's free space on shard 0.
-    pub(super) fn on_free_space(&mut self, shard: ShardId, free_space: Option<u8>) {
+    pub(crate) fn on_free_space(&mut self, shard: ShardId, free_space: Option<u8>) {
         if let Some(cluster) = &mut self.cluster {
             match free_space {
                 Some(free_space) => cluster.storage.shard_space.insert(shard, free_space),
@@ -158,7 +158,7 @@ impl Shard {
     }
 
     /// Registers this node again while its registration is outdated. Runs on shard 0.
-    pub(super) fn update_registration(&mut self) {
+    pub(crate) fn update_registration(&mut self) {
         if self.view().is_registration_outdated()
             && let Some(cluster) = &mut self.cluster
             && cluster.storage.is_report_due(self.turn.now.ticks)

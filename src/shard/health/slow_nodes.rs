@@ -10,9 +10,9 @@ use thalweg_cluster::slow_nodes::{
 };
 use thalweg_cluster::{AUTO_DEMOTE_KEY, Membership, Metadata, MetadataVersion};
 
-use super::machine::Shard;
-use super::message::Message;
-use super::peer_protocol::codec::PeerMessage;
+use crate::machine::Shard;
+use crate::message::Message;
+use crate::peer_protocol::codec::PeerMessage;
 
 /// An election takes less, so a longer time without a controller is logged.
 const NO_CONTROLLER_MAX: Span = Span::seconds(2);
@@ -32,7 +32,7 @@ pub struct SlowNodes {
 
 impl Shard {
     /// Takes a sample, and reports if that is due. Runs on each peer tick, which is `paused` late.
-    pub(super) fn sample_latencies(&mut self, paused: Span) {
+    pub(crate) fn sample_latencies(&mut self, paused: Span) {
         let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) else {
             return;
         };
@@ -79,13 +79,13 @@ impl Shard {
         }
     }
 
-    pub(super) fn on_shard_latencies(&mut self, from: ShardId, report: LatencyReport) {
+    pub(crate) fn on_shard_latencies(&mut self, from: ShardId, report: LatencyReport) {
         if let Some(cluster) = &mut self.cluster {
             cluster.slow_nodes.shards.insert(from, report);
         }
     }
 
-    pub(super) fn on_node_latencies(&mut self, from: NodeId, report: LatencyReport) {
+    pub(crate) fn on_node_latencies(&mut self, from: NodeId, report: LatencyReport) {
         if let Some(cluster) = &mut self.cluster {
             (cluster.slow_nodes.detector).on_report(from, report, self.turn.now.ticks);
         }
@@ -112,7 +112,7 @@ impl Shard {
     }
 
     /// Logs when this node has lost the controller, and when it has one again. Runs on shard 0.
-    pub(super) fn log_controller(&mut self) {
+    pub(crate) fn log_controller(&mut self) {
         let (Some(cluster), now) = (&mut self.cluster, self.turn.now.ticks) else {
             return;
         };
@@ -137,7 +137,7 @@ impl Shard {
 }
 
 /// Logs a change of a node's condition, which has not yet been applied to `metadata`.
-pub(super) fn log_condition(metadata: &Metadata, (node, after): (NodeId, Condition)) {
+pub(crate) fn log_condition(metadata: &Metadata, node: NodeId, after: Condition) {
     let (before, number) = (metadata.condition(node), node.0);
     match (after.slow, after.demoted_by) {
         _ if (after.slow, after.demoted_by) == (before.slow, before.demoted_by) => {}
@@ -156,7 +156,7 @@ pub(super) fn log_condition(metadata: &Metadata, (node, after): (NodeId, Conditi
 }
 
 /// Logs the ISR shrinks of a change that no node's state explains, before it is applied.
-pub(super) fn log_isr_shrinks(metadata: &Metadata, change: &Membership) {
+pub(crate) fn log_isr_shrinks(metadata: &Metadata, change: &Membership) {
     let mut left = BTreeMap::<NodeId, u32>::new();
     for after in change.sets.iter().filter(|_| change.node.is_none()) {
         let before = metadata
