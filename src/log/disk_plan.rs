@@ -12,8 +12,8 @@ use thalweg_journal::{Journal, SpaceReport};
 
 /// A step frees 1/100 of the disk, and more only to keep up with the writes.
 const STEP_SHARE: u64 = 100;
-/// That more is this multiple of the payloads since the last step, as small batches take up to
-/// three times their size.
+/// A step may also free this multiple of the payloads that were written since the last one, because
+/// small batches take up to three times their size on the disk.
 const WRITES_FACTOR: u64 = 3;
 /// The reserve and the writes in progress lower the mark to no less than this.
 const LOWERED_MARK_PERCENT_MIN: u64 = 60;

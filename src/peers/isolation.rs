@@ -4,7 +4,8 @@
 //! second. Liveness counts from a ping's send time, because the response may have been delayed.
 //!
 //! Reaching a majority is not enough, since changes come only from the quorum leader. If only that
-//! link is down, the symptom is a peer with newer metadata.
+//! link is down, the symptom is a peer with newer metadata. A link that loses only large packets
+//! comes back again and again, so the node stays cut off until it has received a change.
 //!
 //! A node whose link has closed is fenced sooner, after `DISCONNECTED_TIMEOUT`. If it has not
 //! noticed the close, it returns its committed offsets for the rest of its session. They are not
@@ -12,13 +13,24 @@
 
 use crate::Peers;
 use crate::failure_detector::Contact;
-use thalweg_base::liveness::{HEARTBEAT_INTERVAL, PEER_TICK, SESSION_TIMEOUT};
+use thalweg_base::liveness::{HEARTBEAT_INTERVAL, PEER_TICK, SESSION_TIMEOUT, SUSPECT_SILENCE};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{Metadata, SetId};
 
 /// How long after its last bytes a node may believe that it is up to date. Its last ping may be a
 /// heartbeat later than those bytes, and it checks its session once per tick.
 const BELIEF_MAX: Span = Span(SESSION_TIMEOUT.0 + HEARTBEAT_INTERVAL.0 + 3 * PEER_TICK.0);
+
+/// The state of a node that has found the quorum leader silent, and its own metadata outdated.
+#[derive(Debug)]
+pub(crate) struct LeftOut {
+    /// The local version at that time.
+    version: u64,
+    silent: Vec<NodeId>,
+    /// The last time at which the leader was silent.
+    silent_at: Ticks,
+    is_reported: bool,
+}
 
 /// The nodes that were fenced a moment ago while they led internal topics.
 #[derive(Debug, Default)]
@@ -65,7 +77,7 @@ impl Peers {
     /// Returns the voters that are silent for a session or have an empty disk, if their absence
     /// cuts this node off from the quorum. `leader` is the last known quorum leader.
     pub fn lost_quorum(
-        &self,
+        &mut self,
         voters: &[NodeId],
         leader: Option<NodeId>,
         now: Ticks,
@@ -83,7 +95,32 @@ impl Peers {
         };
         let is_left_out = leader.as_ref().is_none_or(is_silent) && self.contacts().any(knows_more);
         let is_minority = silent.len() * 2 >= voters.len();
-        (!silent.is_empty() && (is_minority || is_left_out)).then_some(silent)
+        let is_behind = self.contacts().any(|(_, it)| it.version > self.version);
+        (self.left_out).take_if(|it| {
+            it.version != self.version || !is_behind || is_planted("a link counts as progress")
+        });
+        if silent.is_empty() || !is_minority && !is_left_out {
+            return self.left_out.as_ref().map(|it| it.silent.clone());
+        }
+        if is_left_out {
+            let new = LeftOut {
+                version: self.version,
+                silent: silent.clone(),
+                silent_at: now,
+                is_reported: false,
+            };
+            self.left_out.get_or_insert(new).silent_at = now;
+        }
+        Some(silent)
+    }
+
+    /// Returns true once if this node stays cut off although its link to the quorum leader is back.
+    /// The controller takes it for alive, so it must ask to be fenced.
+    pub fn must_request_fencing(&mut self, now: Ticks) -> bool {
+        self.left_out.as_mut().is_some_and(|it| {
+            let is_due = now.since(it.silent_at) >= SUSPECT_SILENCE;
+            is_due && !std::mem::replace(&mut it.is_reported, true)
+        })
     }
 }
 

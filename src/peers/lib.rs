@@ -89,6 +89,7 @@ use dial::DialFailures;
 use discovery::Discovery;
 use duplicates::DuplicateRejection;
 use hello::invalid_hello_reason;
+use isolation::LeftOut;
 use kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, JOINED, is_control};
 use migration::Migrations;
 use older_nodes::OlderNodes;
@@ -137,6 +138,7 @@ pub struct Peers {
     /// The highest version reported by a peer as of the last tick, or `None` if this node was
     /// stale.
     due_version: Option<u64>,
+    left_out: Option<LeftOut>,
     /// This node's position in the metadata log. Only shard 0 knows it.
     position: RaftPosition,
     connections: IdMap<ConnectionId, PeerConnection>,
@@ -191,6 +193,7 @@ impl Peers {
             has_lost_metadata: false,
             version: 0,
             due_version: None,
+            left_out: None,
             position: RaftPosition::default(),
             connections: IdMap::default(),
             unread: Unread::None,

@@ -413,6 +413,7 @@ impl Shard {
             self.rejoin_if_fenced();
             self.update_registration();
             self.publish_quorum_status();
+            self.request_fencing_if_left_out();
             self.confirm_metadata();
             self.log_missing_nodes();
             self.log_controller();

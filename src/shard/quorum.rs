@@ -131,8 +131,9 @@ impl Shard {
         let quorum = controller.and_then(Controller::quorum_ref);
         let mut status = quorum.map(QuorumStatus::of).unwrap_or_default();
         let now = self.turn.now.ticks;
-        let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
+        let peers = self.cluster.as_mut().map(|cluster| &mut cluster.peers);
         let missed = peers.and_then(|peers| peers.lost_quorum(&status.voters, status.leader, now));
+        let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
         if let Some(missed) = missed {
             status = status.cut_off_from(missed);
         }
@@ -174,6 +175,23 @@ impl Shard {
         self.turn
             .broadcast(|| Message::Quorum(Box::new(status.clone())));
         self.on_quorum_status(status);
+    }
+
+    /// Asks to be fenced if the controller receives this node's messages, but its changes do not
+    /// arrive. The node's partitions would otherwise have a leader that refuses all writes.
+    pub(super) fn request_fencing_if_left_out(&mut self) {
+        if let Some(cluster) = &mut self.cluster
+            && cluster.peers.must_request_fencing(self.turn.now.ticks)
+        {
+            let (node, process) = (self.config.node, cluster.peers.config().process);
+            let (at, also) = (self.turn.now.wall, Vec::new());
+            self.propose_detached([Command::FenceNode {
+                node,
+                process,
+                at,
+                also,
+            }]);
+        }
     }
 
     pub(super) fn on_quorum_status(&mut self, status: QuorumStatus) {

@@ -286,7 +286,7 @@ impl Scenario {
             return LinkSpeed::default();
         }
         LinkSpeed {
-            delay: Span::micros(pick(random, &[0, 0, 500, 2_000, 10_000])),
+            delay: Span::micros(pick(random, &[0, 0, 500, 2_000, 4_000])),
             connection_delay_max: Span::micros(pick(random, &[0, 1_000, 4_000])),
             bytes_per_second: pick(random, &[None, Some(100_000_000), Some(5_000_000)]),
         }

@@ -1,14 +1,16 @@
 //! What a demoted node does, and what a sick leader or controller gives up by itself.
 
 use super::load::{Load, TOPIC};
-use simulator::cluster::Cluster;
+use simulator::broker::{batch_of, create_topic_request, produce_of};
 use simulator::cluster::sickness::Sickness;
+use simulator::cluster::{Cluster, Reply};
 use thalweg_base::condition::SlowCause;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
 use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::messages::{MetadataRequest, ProduceRequest};
 
 const SECOND: Span = Span::seconds(1);
 
@@ -166,6 +168,57 @@ fn a_leader_that_cannot_replicate_resigns_although_its_links_come_back() {
 fn a_leader_that_takes_its_links_for_progress_is_noticed() {
     let _planted = plant("a link counts as progress");
     a_leader_whose_large_packets_vanish();
+}
+
+#[test]
+fn a_node_that_large_metadata_changes_do_not_reach_stays_cut_off_and_is_fenced() {
+    let mut load = Load::start(Cluster::down(9, 1), &[]);
+    load.add_producer(2, 100, Some(Span::millis(100)));
+    assert_eq!(load.leader(2), Some(2));
+    load.sicken(2, Sickness::WrongMtu);
+
+    let long = "1:1,".repeat(500) + "1:1";
+    let configs = [("leader.replication.throttled.replicas", &*long)];
+    load.cluster
+        .call(0, &create_topic_request("large", 1, &configs), 7);
+
+    load.until("it is replaced", Span::seconds(5), |it| {
+        it.leader(2) != Some(2)
+    });
+    for _ in 0..50 {
+        load.run_for(Span::millis(100));
+        let metadata = load
+            .cluster
+            .call(2, &MetadataRequest::default().with_topics(None), 12);
+        let mut partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        assert!(
+            partitions.all(|it| it.leader_id.0 < 0),
+            "it names a stale leader"
+        );
+    }
+    load.cluster.cure(2);
+    load.check_records();
+}
+
+#[test]
+fn a_node_with_a_slow_network_closes_the_connection_of_a_producer_that_it_refuses() {
+    let mut load = busy(10, 1, 2, true);
+    load.sicken(2, Sickness::NarrowLink(300_000));
+    load.until("it leads nothing", Span::seconds(5), |it| !it.leads(2));
+    load.run_for(SECOND);
+
+    let request = produce_of(TOPIC, 2, -1, batch_of(b"refused"));
+    let [sick, healthy] =
+        [2, 1].map(|it| load.cluster.send_request(it, &request, 9).expect("it runs"));
+
+    load.until("it is closed", Span::seconds(3), |it| {
+        it.cluster.closed.contains(&sick.end)
+    });
+    assert!(matches!(
+        load.cluster.reply::<ProduceRequest>(sick),
+        Reply::Received(_)
+    ));
+    assert!(!load.cluster.closed.contains(&healthy.end));
 }
 
 /// Returns in how many of some runs a controller that loses packets fences a healthy node.
