@@ -12,7 +12,8 @@ use crate::entry::Sequence;
 const BACKLOG_TIME: Span = Span::millis(100);
 /// Smaller write groups show the device's latency, and not its bandwidth.
 const MEASURED_BYTES_MIN: u64 = 256 << 10;
-const UNMEASURED_LIMIT: u64 = 8 << 20;
+/// The limit before the first large write. It doubles with each on a fast device.
+const UNMEASURED_LIMIT: u64 = 2 << 20;
 /// The duration of a write stands for the device's for this long after its end.
 const LAST_WRITE_MAX: Span = Span::millis(250);
 
@@ -112,7 +113,7 @@ mod tests {
         let large = ByteCount::mib(1);
 
         assert_eq!(limit_after(3, large, Span::millis(200)), large.0);
-        assert_eq!(limit_after(2, large, Span::millis(1)), STAGED_BYTES_MAX.0);
+        assert_eq!(limit_after(4, large, Span::millis(1)), STAGED_BYTES_MAX.0);
         assert_eq!(limit_after(9, large, Span::seconds(5)), MEASURED_BYTES_MIN);
         let small = limit_after(9, ByteCount(4_096), Span::millis(200));
         assert_eq!(small, UNMEASURED_LIMIT);

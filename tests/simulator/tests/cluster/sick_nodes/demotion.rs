@@ -9,7 +9,7 @@ use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
-use thalweg_runtime::sim::LinkSpeed;
+use thalweg_runtime::sim::{LinkSpeed, logged};
 use thalweg_wire::messages::{MetadataRequest, ProduceRequest};
 
 const SECOND: Span = Span::seconds(1);
@@ -219,6 +219,37 @@ fn a_node_with_a_slow_network_closes_the_connection_of_a_producer_that_it_refuse
         Reply::Received(_)
     ));
     assert!(!load.cluster.closed.contains(&healthy.end));
+}
+
+#[test]
+fn a_slow_node_an_isr_shrink_and_the_loss_of_the_controller_are_logged_once() {
+    let count = |lines: &[String], text| lines.iter().filter(|it| it.contains(text)).count();
+    let mut load = busy(11, 2, 2, true);
+
+    let of_cut = logged(|| {
+        load.cluster.net.cut(1, 2);
+        load.run_for(Span::seconds(3));
+    });
+    load.cluster.net.heal();
+    load.until("it heals", Span::seconds(5), |it| it.cluster.is_healthy());
+    let of_sickness = logged(|| {
+        load.sicken(2, Sickness::SlowDisk(100));
+        load.run_for(Span::seconds(8));
+    });
+    let of_loss = logged(|| {
+        [0, 2].into_iter().for_each(|it| load.cluster.kill(it));
+        load.cluster.advance(Span::seconds(8));
+    });
+
+    assert_eq!(
+        count(&of_cut, "a replica has left the ISR"),
+        2,
+        "{of_cut:?}"
+    );
+    let named = "node 2 is slow, probably because of its disk, and is demoted";
+    let warnings = [count(&of_sickness, named), count(&of_sickness, "WARN")];
+    assert_eq!(warnings, [3, 3], "one on each node: {of_sickness:?}");
+    assert_eq!(count(&of_loss, "there is no controller"), 1, "{of_loss:?}");
 }
 
 /// Returns in how many of some runs a controller that loses packets fences a healthy node.

@@ -147,6 +147,8 @@ fn one_sick_node(seed: u64, configs: &[(&'static str, &str)]) {
     };
     println!("node {sick}: {sickness:?}");
     let (load, distance) = (&mut run.load, run.distance);
+    let busy = load.producers[0].partition;
+    let receives_records = load.producers.len() > 1 || load.leader(busy) != Some(sick);
 
     (load.cluster).sicken(sick, sickness, |from| link(distance, from, sick));
     // One pause is no sickness, so a node flaps only from the start of its second.
@@ -166,9 +168,10 @@ fn one_sick_node(seed: u64, configs: &[(&'static str, &str)]) {
     let known = load.cluster.metadata(load.observer).expect("it runs");
     let slow = known.condition(NodeId(sick as u16)).slow;
     // A node that large packets do not reach is outside every ISR, and often fenced.
-    let is_out = sickness == Sickness::WrongMtu && slow.is_none();
+    let is_out = sickness == Sickness::WrongMtu;
+    let is_harmless = matches!(sickness, Sickness::NarrowLink(_)) && !receives_records;
     assert!(
-        slow == Some(sickness.cause()) || is_out,
+        slow == Some(sickness.cause()) || slow.is_none() && (is_out || is_harmless),
         "the cause is {slow:?}"
     );
     load.cluster.cure(sick);
