@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::broker_spec::{BrokerKind, RELAXED};
 use crate::limits::Baseline;
-use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_shared_cores};
+use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_cluster_note};
 
 /// One broker's runs.
 pub struct BrokerRuns {
@@ -423,7 +423,7 @@ impl Comparison {
             for guarantees in all {
                 factors.insert(guarantees.replicas);
                 let line = format!("\n{}: {guarantees}", broker.name);
-                out.push_str(&with_shared_cores(&line, broker.rounds.iter().flatten()));
+                out.push_str(&with_cluster_note(&line, broker.rounds.iter().flatten()));
             }
         }
         if factors.len() > 1 {

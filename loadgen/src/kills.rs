@@ -6,8 +6,9 @@ use clap::Args;
 
 use crate::brokers::Nodes;
 use crate::process::ProcessSample;
+use crate::throttle::DutyCycle;
 
-/// The schedule for killing and restarting brokers.
+/// The schedule for killing and restarting brokers, or for throttling one.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct KillPlan {
     /// With --nodes: kill the next broker with SIGKILL at this interval during the measured phase
@@ -19,11 +20,23 @@ pub struct KillPlan {
     /// With --kill-every: stop brokers gracefully, as in a rolling upgrade
     #[arg(long, requires = "kill_every")]
     pub planned: bool,
+    /// With --nodes: stop the last node's process for STOPPED ms in every PERIOD, such as 90/110,
+    /// from 5 s before the measured phase to its end; implies --new-directories
+    #[arg(
+        long,
+        value_name = "STOPPED/PERIOD",
+        value_parser = DutyCycle::parse,
+        conflicts_with = "kill_every"
+    )]
+    pub throttle_node: Option<DutyCycle>,
 }
 
 impl KillPlan {
     /// Fails if the cluster has fewer than three nodes, or two would be down at once.
     pub fn check(&self, nodes: u16) -> Result<(), String> {
+        if self.throttle_node.is_some() && nodes < 3 {
+            return Err("--throttle-node needs --nodes 3 or more: a majority must be well".into());
+        }
         let Some(every) = self.kill_every else {
             return Ok(());
         };
@@ -130,7 +143,7 @@ mod tests {
         let plan = |kill_every, restart_after| KillPlan {
             kill_every,
             restart_after,
-            planned: false,
+            ..KillPlan::default()
         };
 
         assert_eq!(plan(None, 2.0).check(1), Ok(()));

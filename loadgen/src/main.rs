@@ -42,6 +42,7 @@ mod smoke;
 mod space;
 mod steady_state;
 mod sweep;
+mod throttle;
 mod timeline;
 mod values;
 mod versus;

@@ -23,6 +23,7 @@ use crate::report::Report;
 use crate::settle::settle;
 use crate::space::used_bytes;
 use crate::steady_state::SteadyStateWait;
+use crate::throttle::{DutyCycle, Throttle};
 use crate::timeline::TimelineRecorder;
 
 /// With fewer bytes of records, the files that any broker has would decide its space per byte.
@@ -55,6 +56,7 @@ pub struct RunObserver<'a> {
     /// The load that the broker serves before each replay.
     pub primer: Option<Primer>,
     pub steady_state: Option<SteadyStateWait>,
+    pub throttle: Option<Throttle>,
     pub record_times: Option<&'a mut RecordTimesFile>,
     /// The broker's disk space before the run and after it.
     space: [Option<f64>; 2],
@@ -75,6 +77,8 @@ pub struct Samples {
     pub read_bytes: Option<u64>,
     /// Number of brokers killed so far.
     pub kills: u32,
+    /// How one node was throttled until this sample.
+    pub throttled: Option<DutyCycle>,
 }
 
 impl LocalBroker {
@@ -112,6 +116,7 @@ impl<'a> RunObserver<'a> {
             replays: Vec::new(),
             primer: None,
             steady_state: None,
+            throttle: None,
             record_times: None,
             produced_bytes: 0,
         }
@@ -188,6 +193,7 @@ impl<'a> RunObserver<'a> {
                 None => ProcessSample::of_all(&self.local.pids),
             },
             kills: self.killer.as_ref().map_or(0, |it| it.kills),
+            throttled: self.throttle.as_ref().and_then(Throttle::active_cycle),
             client: ProcessSample::of_self(),
             disk: self.local.data.as_deref().and_then(DiskSample::under),
             metrics: metrics.and_then(Result::ok),
@@ -221,10 +227,11 @@ impl Observer for RunObserver<'_> {
 
     fn is_warm(&mut self) -> bool {
         let seconds = self.last.0.as_secs_f64();
-        self.steady_state.as_mut().is_none_or(|wait| {
+        let is_steady = self.steady_state.as_mut().is_none_or(|wait| {
             let metrics = self.local.metrics.as_ref().and_then(|it| it.read().ok());
             wait.observe(seconds, metrics.as_ref())
-        })
+        });
+        is_steady && self.throttle.as_mut().is_none_or(Throttle::start)
     }
 
     fn records_sampled(&mut self, records: &[RecordTimes]) {
@@ -294,6 +301,7 @@ impl Observer for RunObserver<'_> {
 
     fn measuring_ends(&mut self) {
         self.after = self.sample();
+        self.throttle = None;
         self.space[1] = self.local.space();
         if let Some(killer) = &mut self.killer {
             killer.end();

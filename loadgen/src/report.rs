@@ -333,7 +333,7 @@ impl Report {
     }
 
     fn write_guarantees(&self, out: &mut String) {
-        if let Some(note) = &self.shared_cores {
+        if let Some(note) = self.cluster_note() {
             let _ = writeln!(out, "  cluster        {note}");
         }
         let Some(guarantees) = &self.guarantees else {
@@ -364,13 +364,13 @@ impl Report {
     }
 }
 
-/// Returns `caption`, with the note on shared cores if one of the runs has it.
-pub fn with_shared_cores<'a>(
+/// Returns `caption`, with the note on a local cluster if one of the runs has it.
+pub fn with_cluster_note<'a>(
     caption: &str,
     reports: impl IntoIterator<Item = &'a Report>,
 ) -> String {
-    match reports.into_iter().find_map(|it| it.shared_cores.as_ref()) {
-        Some(note) if caption.is_empty() => note.clone(),
+    match reports.into_iter().find_map(Report::cluster_note) {
+        Some(note) if caption.is_empty() => note,
         Some(note) => format!("{caption}; {note}"),
         None => caption.to_owned(),
     }

@@ -20,7 +20,7 @@ use crate::observer::LocalBroker;
 use crate::output::Output;
 use crate::plot::draw_sweep;
 use crate::presets::Preset;
-use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_shared_cores};
+use crate::report::{Overload, Percentiles, Report, grouped, warnings_of, with_cluster_note};
 use crate::runs::Subject;
 use crate::settings::Settings;
 use crate::setup::Setup;
@@ -198,7 +198,7 @@ impl Sweep<'_> {
              Each point is {runs}; a line ends at the highest rate that was kept",
             linger.as_micros() as f64 / 1e3,
         );
-        with_shared_cores(&caption, targets.iter().flat_map(Target::reports))
+        with_cluster_note(&caption, targets.iter().flat_map(Target::reports))
     }
 
     pub fn run(

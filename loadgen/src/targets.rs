@@ -177,6 +177,12 @@ impl BrokerArguments {
         let connector = &self.security.read()?.connector;
         for spec in self.specs()? {
             match spec {
+                BrokerSpec::Running(running) if self.kills.throttle_node.is_some() => {
+                    return Err(format!(
+                        "--throttle-node cannot throttle {}, which loadgen does not start",
+                        running.name
+                    ));
+                }
                 BrokerSpec::Running(running) => {
                     running.bootstrapped(connector)?.check(connector)?
                 }
@@ -360,7 +366,9 @@ impl BrokerArguments {
     fn thalweg(&self, started: &StartedBroker, cores: Option<usize>) -> Result<Target, String> {
         let (name, variant) = (&started.name, started.kind);
         let mut data = self.data_dir_of(name)?;
-        if self.new_directories {
+        // A cluster that remembers its slow node would have an advantage in the next round.
+        let is_wiped = self.new_directories || self.kills.throttle_node.is_some();
+        if is_wiped {
             // Only a directory that this process has created may be wiped.
             create_directory(&data)?;
             data.push(fresh_topic("runs"));
@@ -385,7 +393,7 @@ impl BrokerArguments {
             thalweg.launch()
         })?;
         let mut target = Target {
-            is_wiped: self.new_directories,
+            is_wiped,
             ..Target::new(name, data, true, nodes, client, self.kills)
         };
         if target.is_wiped {

@@ -90,6 +90,24 @@ fn run_rejects_a_preset_that_needs_versus() {
 }
 
 #[test]
+fn a_node_is_throttled_only_in_a_started_cluster_of_three() {
+    let (_listener, broker) = silent_broker();
+    let running = format!("90/110 --nodes 3 --self {broker}");
+    for (flags, message) in [
+        ("90/110 --nodes 2", "needs --nodes 3 or more"),
+        ("90 --nodes 3", "such as 90/110"),
+        ("90/110 --nodes 3 --kill-every 5", "cannot be used with"),
+        (&running, "which loadgen does not start"),
+    ] {
+        let line = format!("versus --preset pipeline --throttle-node {flags}");
+
+        let stderr = run_failing(&scratch(), &[], &Vec::from_iter(line.split(' ')));
+
+        assert!(stderr.contains(message), "{flags}: {stderr}");
+    }
+}
+
+#[test]
 fn each_command_with_a_broker_reads_its_client_properties() {
     let (_listener, broker) = silent_broker();
     for command in ["run", "smoke", "limits"] {

@@ -79,7 +79,7 @@ fn warnings(session: &Session<'_>, subject: Subject<'_>) -> Vec<String> {
         Subject::Rounds(comparison) => all.extend(comparison.warnings()),
         _ => all.extend(warnings_of(reports)),
     }
-    all.extend(reports.iter().filter_map(|it| it.shared_cores.clone()));
+    all.extend(reports.iter().filter_map(Report::cluster_note));
     let guarantees = reports.iter().filter_map(|it| it.guarantees.as_ref());
     let mut terms = Vec::from_iter(guarantees.map(|it| (it.replicas, it.acks, it.durability)));
     terms.dedup();

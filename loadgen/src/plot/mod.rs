@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use thalweg_load::Outcome;
 
 use crate::presets::Preset;
-use crate::report::{Overload, Report, grouped, with_shared_cores};
+use crate::report::{Overload, Report, grouped, with_cluster_note};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
 pub use inline::{Svg, inline_charts};
@@ -50,14 +50,14 @@ pub fn draw(
         ("latency", latency_chart(title, reports, outcomes)),
         ("throughput", throughput_chart(title, reports)),
     ] {
-        chart.about = with_shared_cores(about, reports);
+        chart.about = with_cluster_note(about, reports);
         write(&chart, name, kind, formats)?;
     }
     let over_time = OverTime {
         reports,
         floor_us: None,
         kafka_version: None,
-        about: with_shared_cores(about, reports),
+        about: with_cluster_note(about, reports),
         origin: machine_and_date(),
     };
     over_time.draw(name, formats)
@@ -94,7 +94,7 @@ fn scaling_chart<'a>(curves: &[Curve], reports: impl IntoIterator<Item = &'a Rep
     });
     Chart {
         title: "records per second by partitions".to_string(),
-        about: with_shared_cores("the same load over more and more partitions", reports),
+        about: with_cluster_note("the same load over more and more partitions", reports),
         origin: machine_and_date(),
         panels: Vec::new(),
         x: Axis {

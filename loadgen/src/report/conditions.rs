@@ -9,6 +9,7 @@ use super::Report;
 use crate::observer::Samples;
 use crate::steady_state::SteadyState;
 use crate::targets::{Saturation, WarmUp};
+use crate::throttle::DutyCycle;
 
 /// The share of steal time from which a run is marked. It is enough to determine a p99.
 const STEAL_SHARE_MARKED: f64 = 0.02;
@@ -34,6 +35,9 @@ pub struct Conditions {
     pub saturation: Option<Saturation>,
     /// The `segment.bytes` that was set because the disk is too small for Kafka's default.
     pub reduced_segment_bytes: Option<u64>,
+    /// How one node was throttled on purpose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub throttled_node: Option<DutyCycle>,
 }
 
 impl Conditions {
@@ -46,6 +50,7 @@ impl Conditions {
             idle_share: idle.and_then(|(before, after)| after.share_since(before)),
             steal_share: steal.and_then(|(before, after)| after.share_since(before)),
             compiler_share: jvm.and_then(|(before, after)| after.compiler_share_since(before)),
+            throttled_node: after.throttled,
             ..Self::default()
         }
     }
@@ -84,6 +89,13 @@ impl Conditions {
 }
 
 impl Report {
+    /// Returns what every figure of a local cluster must be read with.
+    pub fn cluster_note(&self) -> Option<String> {
+        let throttled = self.conditions.throttled_node.map(DutyCycle::note);
+        let notes = Vec::from_iter(self.shared_cores.clone().into_iter().chain(throttled));
+        (!notes.is_empty()).then(|| notes.join("; "))
+    }
+
     /// Returns every reason to distrust the figures of this run.
     pub fn warnings(&self) -> Vec<String> {
         [self.conditions.load_warnings(), self.round_warnings()].concat()

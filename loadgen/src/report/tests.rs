@@ -228,3 +228,17 @@ fn steal_time_marks_its_round_and_small_segments_are_named_once() {
     assert_eq!(warnings_of(&reports), expected);
     assert!(reports[1].table().contains("steal time"));
 }
+
+#[test]
+fn a_throttled_node_is_in_the_table_the_captions_and_the_json() {
+    let (before, mut after) = sampled();
+    after.throttled = crate::throttle::DutyCycle::parse("90/110").ok();
+
+    let report = Report::new("load", "broker", &outcome(0), (before, after));
+
+    let note = "one node was stopped for 90 ms in every 110";
+    assert!(report.table().contains(note), "{}", report.table());
+    assert!(super::with_cluster_note("load", [&report]).contains(note));
+    let json = serde_json::to_value(&report).unwrap();
+    assert_eq!(json["conditions"]["throttled_node"]["period_ms"], 110);
+}

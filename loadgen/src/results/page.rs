@@ -23,7 +23,7 @@ use crate::perf_tools::APACHE_TOOLS;
 use crate::plot::{Formats, OverTime};
 use crate::presets::{Preset, REPLAY};
 use crate::process::Machine;
-use crate::report::{Report, with_shared_cores};
+use crate::report::{Report, with_cluster_note};
 use crate::settings::{Kind, Settings};
 
 pub use front::{headline_presets, update_readme};
@@ -159,7 +159,7 @@ pub fn draw_picture(directory: &Path, out: &Path) -> Result<(), String> {
         reports: &session.reports,
         floor_us: floor.map(|it| it.median),
         kafka_version: Some(&session.kafka_version),
-        about: with_shared_cores(about, &session.reports),
+        about: with_cluster_note(about, &session.reports),
         origin: format!(
             "{} x {}, Linux {}, {}",
             machine.cores, machine.cpu, machine.kernel, session.date
@@ -307,7 +307,7 @@ impl PresetResults {
 
     fn write(&self, directory: &Path, out: &mut String) {
         let Preset { name, about, .. } = self.preset;
-        let about = with_shared_cores(about, &self.session.reports);
+        let about = with_cluster_note(about, &self.session.reports);
         let rounds = self.session.rounds();
         let _ = write!(out, "## {name}\n\n{about}; measured for {rounds}");
         let Shape { fill, backlog, .. } = self.session.settings;

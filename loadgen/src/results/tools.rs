@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::{Participants, ResultsArguments, write_text};
 use crate::perf_tools::{APACHE_TOOLS, PerfTools};
-use crate::report::{Report, grouped, with_shared_cores};
+use crate::report::{Report, grouped, with_cluster_note};
 use crate::runs::origin;
 use crate::targets::Target;
 use crate::versus::run_rounds;
@@ -37,7 +37,7 @@ impl ResultsArguments {
             let name = format!("round {round} of {}: {}", self.repeats, target.name);
             eprintln!("{APACHE_TOOLS}, {name}");
             let (report, produced) = target.run_tools(&tools)?;
-            let name = with_shared_cores(&name, [&report]);
+            let name = with_cluster_note(&name, [&report]);
             let consumed = report.main_side().and_then(|it| it.records_per_second);
             let consumed = grouped(consumed.unwrap_or_default());
             let _ = writeln!(text, "{name}\n  {produced}\n  {consumed} records/s read");

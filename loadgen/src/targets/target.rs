@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use thalweg_load::{Outcome, Plan};
 
@@ -21,6 +22,7 @@ use crate::security::ClientProperties;
 use crate::settings::Settings;
 use crate::settle::settle;
 use crate::steady_state::{self, SteadyStateWait};
+use crate::throttle::Throttle;
 
 /// One broker of a comparison, and its runs so far.
 pub struct Target {
@@ -88,6 +90,11 @@ impl Target {
     /// warms the broker up and finds the producers that saturate it.
     pub fn run(&mut self, name: &str, settings: &Settings) -> Result<&Report, String> {
         let kills = self.kills;
+        let is_own_client = Client::select(name, self.client_program.as_deref()).is_none();
+        if kills.throttle_node.is_some() && !is_own_client {
+            // The throttling begins in the warm-up, which another client cannot extend.
+            return Err("--throttle-node needs loadgen's own client".to_owned());
+        }
         let preparation = self.prepare_for(name, settings);
         let ran = self.measure(name, &preparation.settings, &kills);
         let (run, error) = match ran {
@@ -205,6 +212,11 @@ impl Target {
         let _pinned = pin(settings.pin.as_deref().or(self.client_cpus.as_deref()))?;
         let mut plan = self.plan(name, settings)?;
         let wait = self.steady_state_wait(settings, &plan);
+        let throttle = self.throttle(kills)?;
+        if throttle.is_some() {
+            // A run without a warm-up would begin to measure at once.
+            plan.warm_up = plan.warm_up.max(Duration::from_millis(1));
+        }
         let connector = &self.client.connector;
         let mut watch = match self.started.as_mut() {
             // Thalweg's cache is its own memory, which only a restart empties.
@@ -218,6 +230,7 @@ impl Target {
             }
         };
         watch.steady_state = wait;
+        watch.throttle = throttle;
         match Client::select(name, self.client_program.as_deref()) {
             Some(client) => {
                 let fixed = wait.map(|it| it.fixed_warm_up());
@@ -226,6 +239,13 @@ impl Target {
             }
             None => runs::measure_with(name, &self.name, &plan, connector, watch),
         }
+    }
+
+    /// Prepares to throttle the last node, if that is wanted. Clients bootstrap from the first.
+    fn throttle(&self, kills: &KillPlan) -> Result<Option<Throttle>, String> {
+        let wanted = kills.throttle_node.zip(self.local.pids.last());
+        let throttle = wanted.map(|(cycle, pid)| Throttle::new(cycle, *pid));
+        (throttle.transpose()).map_err(|error| format!("--throttle-node needs /bin/sh: {error}"))
     }
 
     /// Returns the plan of a run, after probing the broker if the rate is a share of its highest.

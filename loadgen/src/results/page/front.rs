@@ -13,7 +13,7 @@ use crate::comparison::{
     RECORDS, TOPIC_REPLAY,
 };
 use crate::presets::REPLAY;
-use crate::report::{Overload, with_shared_cores};
+use crate::report::{Overload, with_cluster_note};
 
 /// The start of the table's first line. The table ends before the first line that is no row.
 const HEAD: &str = "| | Thalweg |";
@@ -217,7 +217,7 @@ fn conditions(sessions: &[Session]) -> String {
     });
     let texts: Vec<String> = texts.into_iter().filter(|it| !it.is_empty()).collect();
     let reports = sessions.iter().flat_map(|it| &it.reports);
-    with_shared_cores(&texts.join(", "), reports)
+    with_cluster_note(&texts.join(", "), reports)
 }
 
 /// Names the Kafka of a session. The text is empty if none took part.
