@@ -28,13 +28,16 @@ class Cluster:
     deadline_s = 120
     #: Faults that it does not survive.
     spared = ()
+    #: Whether the node LIMITED keeps its data in memory, on a file system of its own.
+    has_limited_disk = True
 
     def __init__(self, folder, thalweg):
         self.folder, self.thalweg = folder, thalweg
         self.processes = {}
         for node in machines.nodes():
             os.makedirs(self.disk(node))
-        machines.give_disk(self.disk(LIMITED))
+        if self.has_limited_disk:
+            machines.give_disk(self.disk(LIMITED))
 
     def disk(self, node):
         return f"{self.folder}/disk{node}"

@@ -94,18 +94,18 @@ def create_topic_frame(name, partitions):
 
 
 class Connection(contextlib.AbstractContextManager):
-    """A connection to the loopback interface, with TLS if there is a context for that."""
+    """A connection to a port of `host`, with TLS if there is a context for that."""
 
-    def __init__(self, port, tls=None, receive_bytes=None):
+    def __init__(self, port, tls=None, receive_bytes=None, host="127.0.0.1"):
         self.socket = socket.socket()
         try:
             self.socket.settimeout(TIMEOUT_S)
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if receive_bytes:
                 self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
-            self.socket.connect(("127.0.0.1", port))
+            self.socket.connect((host, port))
             if tls:
-                self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
+                self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         except OSError:
             self.socket.close()
             raise

@@ -3,6 +3,7 @@
 
 step cluster          ci       180 alone  root,python,java,go 'three nodes lose nothing under each fault'
 step cluster_variants rotating 240 alone  root,python,java,go 'the same with two shards, relaxed topics and transactions'
+step sick_nodes       rotating 480 alone  root,python,java,nft,tc 'a slow node is named and demoted, and overload demotes none'
 step last_copy        default   90 shared python3 "an operator's mistakes destroy no last copy of a record"
 step kept_guards      ci        40 shared python3 'an upgrade keeps remembered defaults, set-aside copies and quarantined files'
 step ordinary_week    ci        40 shared python3 'ordinary operations under load leave nothing for the operator'
@@ -49,6 +50,20 @@ try_relayed_nodes() { # the broker
         return
     log_ends "$SCRATCH"/relayed/*.log
     return 1
+}
+
+# It takes four minutes, beside no other step. Its budget is twice that, so it has a part of its own.
+step_sick_nodes() {
+    local status=0 python=$CACHE/venv/bin/python
+    timeout -k 9 900 "$python" -B tests/nodes/sick_nodes.py "$TARGET/tests/thalweg" "$SCRATCH" \
+        "librdkafka=$python tests/clients/writer.py" \
+        "java=java -Xmx256m -XX:TieredStopAtLevel=1 -cp $TARGET/tests/java:$TOOL_JARS/* Writer" \
+        --only "$SICK_CASES" || status=$?
+    case $status in
+        0) ;;
+        77) skip 'needs nftables, tbf and a cgroup that limits writes' ;;
+        *) log_ends "$SCRATCH"/*/node*.log; return 1 ;;
+    esac
 }
 
 step_last_copy() { operate last_copy; }

@@ -31,6 +31,7 @@ size() { # by default, with --long
 : "${LEDGER_BATCHES:=500}"
 : "${RESTART_PARTITIONS:=20000}"
 : "${OTHER_PARTITIONS:=0}" # idle partitions in the three-node trials
+: "${SICK_CASES:=}"        # cases of tests/nodes/sick_nodes.py; empty means all
 
 # What also runs against Kafka.
 : "${COMPARED_FAULTS=$(size none '')}" # faults of tests/nodes/trial.py; empty means all

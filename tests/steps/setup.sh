@@ -54,7 +54,7 @@ step_basic_clients() {
 
 step_packages() {
     install shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl \
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl nft:nftables \
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
     is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1

@@ -1,5 +1,6 @@
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
+import java.util.HashMap;
 import java.util.Map;
 
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -13,6 +14,12 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public class Writer {
     static final long PACE_NS = 10_000_000;
+    static final String KEY_BYTES = System.getenv("KEY_BYTES");
+    static final String KEY = KEY_BYTES == null ? "" : ".".repeat(Integer.parseInt(KEY_BYTES));
+
+    static long micros() {
+        return ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
+    }
 
     static void awaitEnd() {
         try {
@@ -22,13 +29,13 @@ public class Writer {
         }
     }
 
-    static void tell(ProducerRecord<String, String> record, Exception failed) {
+    static void tell(ProducerRecord<String, String> record, long sent, Exception failed) {
         if (failed != null) {
             failed.printStackTrace();
             Runtime.getRuntime().halt(1);
         }
-        long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
-        System.out.println(record.partition() + " " + record.value() + " " + now);
+        String times = micros() + (KEY_BYTES == null ? "" : " " + sent);
+        System.out.println(record.partition() + " " + record.value() + " " + times);
     }
 
     public static void main(String[] given) throws Exception {
@@ -42,15 +49,20 @@ public class Writer {
         if (System.getenv("DEFAULT_SETTINGS") != null) {
             settings = Map.of("bootstrap.servers", given[0]);
         }
+        if (System.getenv("ACKS_ONE") != null) {
+            settings = new HashMap<>(settings);
+            settings.put("acks", "1");
+        }
         var input = new Thread(Writer::awaitEnd);
         input.start();
         var strings = new StringSerializer();
         try (var sender = new KafkaProducer<String, String>(settings, strings, strings)) {
             long due = System.nanoTime();
             for (int number = 0; input.isAlive(); number++) {
+                long sent = micros();
                 for (int partition = 0; partition < partitions; partition++) {
-                    var record = new ProducerRecord<>(topic, partition, "", "" + number);
-                    sender.send(record, (place, failed) -> tell(record, failed));
+                    var record = new ProducerRecord<>(topic, partition, KEY, "" + number);
+                    sender.send(record, (place, failed) -> tell(record, sent, failed));
                 }
                 due += PACE_NS;
                 Thread.sleep(Math.max(0, (due - System.nanoTime()) / 1_000_000));
