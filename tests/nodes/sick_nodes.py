@@ -36,8 +36,6 @@ WARM_UP_S = 0.5
 HEALTHY_S = 1.5
 #: The printed p99 is that from this long after a fault's start.
 AIM_S = 5
-#: The checks allow more, because a busy machine blurs which node is slow.
-DEMOTION_MAX_S = 10
 #: The time after a demotion in which clients find the new leaders.
 SETTLE_S = 3
 #: A p80 below this, or below three times the healthy one, has recovered. It is far above a healthy
@@ -119,6 +117,8 @@ class Sickness:
     is_controller: bool = False
     #: How long the latency is measured. It covers a whole period of a fault that repeats.
     measured_s: float = 3
+    #: This is above AIM_S, because a busy machine blurs which node is slow.
+    demotion_max_s: float = 10
     awaits_return: bool = False
 
     def __call__(self, cluster: SickCluster, load: Load) -> str:
@@ -157,7 +157,7 @@ class Sickness:
     def await_named(self, cluster: SickCluster, sick: int, witness: int) -> float:
         """Returns the time of the demotion."""
         return wait_for(f"node {sick} is demoted for its {self.cause}",
-                        partial(self.lines, cluster, sick, witness), timeout_s=DEMOTION_MAX_S,
+                        partial(self.lines, cluster, sick, witness), timeout_s=self.demotion_max_s,
                         check=cluster.assert_alive,
                         describe=partial(cluster.namings, witness))[0].at
 
@@ -303,7 +303,8 @@ CASES = {
     "narrow_disk": Case(Sickness(few_bytes, "disk"), LARGE_RECORD_BYTES),
     "throttled_process": Case(Sickness(pauses(0.09, 0.11), "process")),
     "flapping_process": Case(Sickness(pauses(2.5, 5), "process", measured_s=5)),
-    "packet_loss": Case(Sickness(packet_loss, "network")),
+    # The losses are random, and so is the time until they stand out.
+    "packet_loss": Case(Sickness(packet_loss, "network", demotion_max_s=30)),
     "wrong_mtu": Case(Sickness(wrong_mtu, "network"), LARGE_RECORD_BYTES),
     "narrow_link": Case(Sickness(slow_link, "network"), LARGE_RECORD_BYTES),
     "slow_after_restart": Case(Sickness(slow_after_restart, "disk")),
@@ -343,7 +344,7 @@ def main() -> int:
     parser.add_argument("writers", nargs="+", metavar="NAME=WRITER")
     parser.add_argument("--only", metavar="CASE,...")
     given = parser.parse_args()
-    names = given.only.split(",") if given.only else list(CASES)
+    names = list(dict.fromkeys(given.only.split(",") if given.only else CASES))
     if not set(names) <= set(CASES):
         parser.error(f"the cases are {', '.join(CASES)}")
     pairs = (writer.split("=", 1) for writer in given.writers)
