@@ -45,6 +45,9 @@ pub struct Contact {
     pub lost: Ticks,
     /// Whether the last link closed during a controlled shutdown of the peer.
     pub has_left: bool,
+    /// Whether nothing has arrived on `link` itself for a session, as of the last tick. A wrong MTU
+    /// can block it while the connection for records still carries heartbeats.
+    pub(crate) is_link_blocked: bool,
     /// Whether the last link was closed by the silence timeout.
     pub(crate) fell_silent: bool,
     /// The send time of the latest ping that the peer answered on this link, or 0 if none.
@@ -77,6 +80,7 @@ impl Contact {
             self.first_seen = now;
             self.process = process;
         }
+        self.is_link_blocked = false;
     }
 
     /// Records that bytes arrived from the peer.
@@ -114,7 +118,8 @@ impl Contact {
                 DISCONNECTED_TIMEOUT,
             ),
         };
-        if has_exited || now.since(since) >= timeout {
+        let is_blocked = self.link.is_some() && self.is_link_blocked;
+        if has_exited || is_blocked || now.since(since) >= timeout {
             Liveness::Failed
         } else if self.link.is_none() || self.process != process || self.is_silent(now) {
             Liveness::Undecided

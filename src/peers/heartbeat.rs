@@ -7,8 +7,10 @@ use crate::confirmation::RaftPosition;
 use crate::connection::Role;
 use crate::failure_detector::Contact;
 use crate::kind::HEARTBEAT;
-use thalweg_base::liveness::{FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX};
-use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_base::liveness::{
+    FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX, SESSION_TIMEOUT,
+};
+use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::slow_nodes::{AckSample, PeerSample};
 use thalweg_runtime::ConnectionId;
 
@@ -34,6 +36,14 @@ impl Peers {
         let mut linked: Vec<(NodeId, ConnectionId, Ticks)> = linked.collect();
         linked.sort_unstable();
         for (node, id, last_received) in linked {
+            if let Some(contact) = self
+                .contacts
+                .get_mut(&node)
+                .filter(|it| it.link == Some(id))
+            {
+                contact.is_link_blocked = now.since(last_received) >= SESSION_TIMEOUT
+                    && !is_planted("a link counts as progress");
+            }
             if now.since(last_received) >= LINK_SILENCE_MAX {
                 self.contacts
                     .entry(node)

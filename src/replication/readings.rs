@@ -76,6 +76,7 @@ impl Replicator {
             let linger = RELAXED_LINGER.0 * u64::from(sending.copies.last_frame > 0);
             sample.delay = sample.delay.max(Span(delay.0.saturating_sub(linger)));
             sample.stalled = sample.stalled.max(sending.stalled_for(now));
+            sample.pending_bytes = sample.pending_bytes.max(sending.unacknowledged_bytes);
             sample.is_copying |= sending.catch_up.is_copying(now);
         }
         samples

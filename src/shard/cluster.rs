@@ -401,6 +401,7 @@ impl Shard {
             self.register_in_cluster();
         }
         self.sample_latencies(paused.unwrap_or_default());
+        self.release_producers();
         self.advance_moves();
         self.complete_member_calls();
         if self.controller.is_some() {

@@ -10,6 +10,8 @@ use thalweg_base::{NodeId, Span, Ticks};
 
 /// A shorter delay is never a fault.
 const DELAY_MIN: Span = Span::millis(20);
+/// A follower with this much in flight has little headroom, even if it has no queue yet.
+const BUSY_BYTES: usize = 64 << 10;
 /// One stall counts for at most this long. A longer one is left to the timeouts of the ISR and of
 /// fencing, so that a single pause demotes nobody.
 const STALL_MAX: Span = Span::millis(900);
@@ -44,6 +46,8 @@ pub struct AckSample {
     /// For how long one has been pending without any arriving.
     pub stalled: Span,
     pub is_copying: bool,
+    /// The bytes that it has not acknowledged.
+    pub pending_bytes: usize,
 }
 
 /// The state of a peer. Delays do not include the link's shortest round trip, because a distant
@@ -139,7 +143,7 @@ impl LatencyMonitor {
             let ack = peer.ack.unwrap_or_default();
             let ping = peer.ping.unwrap_or_default().0;
             let is_link_slow = ping.max(peer.queued) >= DELAY_MIN;
-            let is_delayed = ack.delay.max(ping) >= DELAY_MIN;
+            let is_delayed = ack.delay.max(ping) >= DELAY_MIN || ack.pending_bytes >= BUSY_BYTES;
             if is_delayed || is_link_slow || ack.is_copying {
                 let times = sums.peers.entry(peer.node).or_default();
                 times.delayed_ms += ms * u64::from(is_delayed);

@@ -18,7 +18,7 @@ pub(super) const LATE_MS: u64 = 1_500;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct PeerTimes {
-    /// Its acknowledgements or pings were delayed.
+    /// Its acknowledgements or pings were delayed, or its link was busy.
     pub delayed_ms: u64,
     /// They were delayed, and those of the other nodes were not.
     pub late_ms: u64,

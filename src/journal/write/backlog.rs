@@ -69,12 +69,16 @@ impl DeviceSpeed {
     pub fn on_done(&mut self, length: ByteCount, began: Ticks, now: Ticks) {
         let took = now.since(began);
         self.last = (now, took);
+        let in_flight = length.0 * JOURNAL_GROUPS_IN_FLIGHT as u64;
         if length.0 >= MEASURED_BYTES_MIN {
-            let in_flight = length.0 * JOURNAL_GROUPS_IN_FLIGHT as u64;
-            let measured = in_flight * BACKLOG_TIME.0 / took.0.max(1);
             // One stall or one write to a cache changes the limit by a bounded factor.
-            let limit = measured.clamp(self.limit / 4, self.limit * 2);
+            let limit =
+                (in_flight * BACKLOG_TIME.0 / took.0.max(1)).clamp(self.limit / 4, self.limit * 2);
             self.limit = limit.clamp(MEASURED_BYTES_MIN, STAGED_BYTES_MAX.0);
+        } else if self.limit < UNMEASURED_LIMIT {
+            // A low limit keeps the groups small, so these must be able to raise it.
+            let at_least = in_flight * BACKLOG_TIME.0 / took.0.max(1);
+            self.limit = at_least.clamp(self.limit, UNMEASURED_LIMIT.min(self.limit * 2));
         }
     }
 }
@@ -117,5 +121,16 @@ mod tests {
         assert_eq!(limit_after(9, large, Span::seconds(5)), MEASURED_BYTES_MIN);
         let small = limit_after(9, ByteCount(4_096), Span::millis(200));
         assert_eq!(small, UNMEASURED_LIMIT);
+    }
+
+    #[test]
+    fn quick_small_writes_undo_the_low_limit_after_a_stall() {
+        let mut speed = DeviceSpeed::default();
+        (0..3)
+            .for_each(|_| speed.on_done(ByteCount::mib(1), Ticks(0), Ticks(0) + Span::seconds(5)));
+
+        (0..9).for_each(|_| speed.on_done(ByteCount(65_536), Ticks(0), Ticks(0) + Span::millis(1)));
+
+        assert_eq!(speed.limit, UNMEASURED_LIMIT);
     }
 }

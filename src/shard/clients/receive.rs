@@ -150,6 +150,8 @@ impl Clients {
                 connection.turn_requests += 1;
                 connection.turn_bytes += bytes.len();
                 connection.request_bytes = bytes.len();
+                connection.is_producing =
+                    bytes.starts_with(&(ApiKey::Produce as i16).to_be_bytes());
                 self.budget.bytes += bytes.len();
                 self.budget.requests += 1;
                 connection.note_request(now);
@@ -164,6 +166,15 @@ impl Clients {
                 let why = invalid_length(length, max);
                 self.connections.refuse(id, &why, false);
                 None
+            }
+        }
+    }
+
+    /// Closes the connections of producers, after their outstanding replies.
+    pub fn close_producers(&mut self) {
+        for id in self.connections.ids() {
+            if self.connections.get(id).is_some_and(|it| it.is_producing) {
+                self.connections.close_rejected(id);
             }
         }
     }

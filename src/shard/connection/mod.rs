@@ -97,6 +97,8 @@ pub struct Connection {
     pub turn_bytes: usize,
     /// The size of the last request, which stands for that of the others in flight.
     pub request_bytes: usize,
+    /// Whether that was a Produce request.
+    pub is_producing: bool,
     /// The deadline for closing the connection after its listener was closed.
     close_at: Option<Ticks>,
     /// The time at which the connection was accepted or admitted.
@@ -217,6 +219,7 @@ impl Connection {
             turn_requests: 0,
             turn_bytes: 0,
             request_bytes: 0,
+            is_producing: false,
             close_at: None,
             opened: now,
             last_active: None,

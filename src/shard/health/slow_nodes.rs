@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_base::condition::{Condition, DemotedBy};
+use thalweg_base::condition::{Condition, DemotedBy, SlowCause};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::slow_nodes::{
     LatencyMonitor, LatencyReport, LocalSample, PeerSample, REPORT_INTERVAL, SlowNodeDetector,
@@ -17,7 +17,7 @@ use crate::peer_protocol::codec::PeerMessage;
 /// An election takes less, so a longer time without a controller is logged.
 const NO_CONTROLLER_MAX: Span = Span::seconds(2);
 
-/// A shard's part in finding slow nodes. All but `monitor` and the report's state is shard 0's.
+/// A shard's part in finding slow nodes. Only shard 0 has other shards' reports, and decides.
 #[derive(Debug, Default)]
 pub struct SlowNodes {
     pub monitor: LatencyMonitor,
@@ -28,6 +28,7 @@ pub struct SlowNodes {
     detector: SlowNodeDetector,
     /// When this node last knew a controller, and whether its loss is logged.
     controller_seen: Option<(Ticks, bool)>,
+    has_closed_producers: bool,
 }
 
 impl Shard {
@@ -108,6 +109,26 @@ impl Shard {
         };
         for command in (cluster.slow_nodes.detector).decide(metadata, may_demote, self.turn.now) {
             quorum.propose_as_controller(&command);
+        }
+    }
+
+    /// Closes the producers' connections once, when this node has handed over because of its
+    /// network. They would otherwise wait until all their requests have passed it, and are refused.
+    pub(crate) fn release_producers(&mut self) {
+        let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) else {
+            return;
+        };
+        let (node, has_closed) = (
+            self.config.node,
+            &mut cluster.slow_nodes.has_closed_producers,
+        );
+        let is_due =
+            metadata.condition(node).slow == Some(SlowCause::Network) && metadata.is_demoted(node);
+        *has_closed &= is_due;
+        let mut led = metadata.sets().filter(|it| it.leader == Some(node));
+        if is_due && !*has_closed && !led.any(|it| metadata.is_transfer_due(it)) {
+            *has_closed = true;
+            self.clients.close_producers();
         }
     }
 

@@ -10,7 +10,6 @@ use crate::api::leader_hints::add_produce_leader_hints;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::view::BrokerView;
-use thalweg_base::condition::SlowCause;
 use thalweg_cluster::Uuid;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::produce_response::{
@@ -38,8 +37,7 @@ impl Shard {
             return call.complete_acks_zero(&mut self.clients);
         };
         if call.parts.iter().any(Part::is_led_elsewhere) || !call.invalid_records.is_empty() {
-            self.respond(call.context, &call.detailed_response(&self.view()));
-            return self.close_if_link_is_slow(call);
+            return self.respond(call.context, &call.detailed_response(&self.view()));
         }
         let buffer = std::mem::take(&mut self.requests.produce_reply);
         let topics = call.topic_replies(|position| call.partition_reply(position));
@@ -51,16 +49,6 @@ impl Shard {
                 self.requests.produce_reply = frame;
             }
             frame => self.send_frame(call.context, frame.map(Bytes::from)),
-        }
-    }
-
-    /// Closes the connection of a producer whose partitions have left a node with a slow network.
-    /// It would otherwise wait until all its requests have passed that network, and are refused.
-    fn close_if_link_is_slow(&mut self, call: &ProduceCall) {
-        let condition = (self.metadata.image()).map(|it| it.condition(self.config.node));
-        let is_slow = condition.is_some_and(|it| it.slow == Some(SlowCause::Network));
-        if is_slow && call.parts.iter().all(Part::is_led_elsewhere) {
-            (self.clients.connections).close_rejected(call.context.connection);
         }
     }
 }

@@ -264,7 +264,9 @@ fn queries_of_all_partitions_are_queued_and_all_complete() {
 
 #[test]
 fn a_batch_that_waits_for_the_disk_is_validated_once() {
-    let mut turns = TurnDriver::start(21, 1, &[]);
+    // The limit by time would hold the batch back before its validation.
+    let _planted = thalweg_base::plant::plant("staging ignores time");
+    let mut turns = TurnDriver::start(2, 1, &[]);
     let mut batch = BatchBuilder::new();
     for _ in 0..30_000 {
         batch = batch.value(1_760_000_000_000, &[7; 20]);
@@ -273,11 +275,11 @@ fn a_batch_that_waits_for_the_disk_is_validated_once() {
     let produce = frame(&produce_of("t", 0, -1, batch), 9);
 
     turns.disk_stalled = true;
-    (0..40).for_each(|it| turns.turn(&[(1 + it % 20, produce.clone())]));
+    (0..40).for_each(|_| turns.turn(&[(1, produce.clone())]));
     let walked = turns.shard.parts().replicas.partitions.walked();
     (0..20).for_each(|_| turns.turn(&[]));
 
-    assert!(walked > 100_000, "the journal takes all of it");
+    assert!(walked > 200_000, "the journal takes all of it");
     assert_eq!(turns.shard.parts().replicas.partitions.walked(), walked);
     turns.disk_stalled = false;
     (0..100).for_each(|_| turns.turn(&[]));

@@ -2,15 +2,15 @@
 
 use super::load::{Load, TOPIC};
 use simulator::broker::{batch_of, create_topic_request, produce_of};
+use simulator::cluster::Cluster;
 use simulator::cluster::sickness::Sickness;
-use simulator::cluster::{Cluster, Reply};
 use thalweg_base::condition::SlowCause;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
-use thalweg_runtime::sim::{LinkSpeed, logged};
-use thalweg_wire::messages::{MetadataRequest, ProduceRequest};
+use thalweg_runtime::sim::{LinkLoss, LinkSpeed, logged};
+use thalweg_wire::messages::MetadataRequest;
 
 const SECOND: Span = Span::seconds(1);
 
@@ -201,24 +201,39 @@ fn a_node_that_large_metadata_changes_do_not_reach_stays_cut_off_and_is_fenced()
 }
 
 #[test]
-fn a_node_with_a_slow_network_closes_the_connection_of_a_producer_that_it_refuses() {
+fn a_node_that_is_demoted_for_its_network_closes_the_connections_of_producers_only() {
     let mut load = busy(10, 1, 2, true);
+    let request = produce_of(TOPIC, 2, -1, batch_of(b"the last one"));
+    let producer = load.cluster.send_request(2, &request, 9).expect("it runs");
+    let other = load
+        .cluster
+        .send_request(2, &MetadataRequest::default(), 12);
+
     load.sicken(2, Sickness::NarrowLink(300_000));
+
     load.until("it leads nothing", Span::seconds(5), |it| !it.leads(2));
-    load.run_for(SECOND);
-
-    let request = produce_of(TOPIC, 2, -1, batch_of(b"refused"));
-    let [sick, healthy] =
-        [2, 1].map(|it| load.cluster.send_request(it, &request, 9).expect("it runs"));
-
-    load.until("it is closed", Span::seconds(3), |it| {
-        it.cluster.closed.contains(&sick.end)
+    load.until("it is closed", SECOND, |it| {
+        it.cluster.closed.contains(&producer.end)
     });
-    assert!(matches!(
-        load.cluster.reply::<ProduceRequest>(sick),
-        Reply::Received(_)
-    ));
-    assert!(!load.cluster.closed.contains(&healthy.end));
+    assert!(!load.cluster.closed.contains(&other.expect("it runs").end));
+}
+
+#[test]
+fn a_node_whose_control_connection_is_blocked_is_fenced_without_its_help() {
+    let mut load = Load::start(Cluster::down(12, 1), &[]);
+    let loss = LinkLoss {
+        drops_full_segments: true,
+        ..LinkLoss::default()
+    };
+    load.cluster.net.losses.insert((2, 0), loss);
+
+    // It forwards this to the controller, again on each new link.
+    let long = "1:1,".repeat(500) + "1:1";
+    let configs = [("leader.replication.throttled.replicas", &*long)];
+    load.cluster
+        .send_request(2, &create_topic_request("large", 1, &configs), 7);
+
+    load.until("it is replaced", Span::seconds(2), |it| !it.leads(2));
 }
 
 #[test]

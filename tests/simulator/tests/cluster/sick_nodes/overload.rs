@@ -61,9 +61,9 @@ fn saturated_disks_keep_the_controller_serve_others_and_take_a_quota() {
         load.run_for(Span::seconds(3));
         let acked = |it: &Load| it.producers[1].acked.len() * bytes;
         let before_quota = acked(&load);
-        load.run_for(Span::seconds(9));
+        load.run_for(Span::seconds(20));
         let sent = acked(&load) - before_quota;
-        assert!((8_000_000..=10_000_000).contains(&sent), "{seed}: {sent}");
+        assert!((18_000_000..=22_000_000).contains(&sent), "{seed}: {sent}");
         assert_eq!(term(&mut load), before);
         assert!(load.named.is_empty());
     }
