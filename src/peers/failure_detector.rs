@@ -45,8 +45,8 @@ pub struct Contact {
     pub lost: Ticks,
     /// Whether the last link closed during a controlled shutdown of the peer.
     pub has_left: bool,
-    /// Whether nothing has arrived on `link` itself for a session, as of the last tick. A wrong MTU
-    /// can block it while the connection for records still carries heartbeats.
+    /// Whether `link` itself has been silent, or has answered no ping, for a session. A wrong MTU
+    /// can block it in one direction, while heartbeats still arrive.
     pub(crate) is_link_blocked: bool,
     /// Whether the last link was closed by the silence timeout.
     pub(crate) fell_silent: bool,

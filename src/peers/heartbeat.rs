@@ -36,14 +36,7 @@ impl Peers {
         let mut linked: Vec<(NodeId, ConnectionId, Ticks)> = linked.collect();
         linked.sort_unstable();
         for (node, id, last_received) in linked {
-            if let Some(contact) = self
-                .contacts
-                .get_mut(&node)
-                .filter(|it| it.link == Some(id))
-            {
-                contact.is_link_blocked = now.since(last_received) >= SESSION_TIMEOUT
-                    && !is_planted("a link counts as progress");
-            }
+            self.check_link(node, id, now);
             if now.since(last_received) >= LINK_SILENCE_MAX {
                 self.contacts
                     .entry(node)
@@ -58,6 +51,20 @@ impl Peers {
             if self.shard == ShardId::ZERO {
                 self.ping_all(now);
             }
+        }
+    }
+
+    /// Sets `Contact::is_link_blocked`, if `id` is the node's control connection.
+    fn check_link(&mut self, node: NodeId, id: ConnectionId, now: Ticks) {
+        let contact = self.contacts.get_mut(&node);
+        let contact = contact.filter(|it| it.link == Some(id));
+        let connection = self.connections.get(&id);
+        let connection = connection.filter(|it| matches!(it.role, Role::Control { .. }));
+        if let (Some(contact), Some(connection)) = (contact, connection) {
+            let (_, unanswered) = connection.round_trips.current(now);
+            let blocked = unanswered.max(now.since(connection.last_received));
+            contact.is_link_blocked = blocked.min(now.since(self.resumed_at)) >= SESSION_TIMEOUT
+                && !is_planted("a link counts as progress");
         }
     }
 

@@ -220,20 +220,22 @@ fn a_node_that_is_demoted_for_its_network_closes_the_connections_of_producers_on
 
 #[test]
 fn a_node_whose_control_connection_is_blocked_is_fenced_without_its_help() {
-    let mut load = Load::start(Cluster::down(12, 1), &[]);
-    let loss = LinkLoss {
-        drops_full_segments: true,
-        ..LinkLoss::default()
-    };
-    load.cluster.net.losses.insert((2, 0), loss);
+    for (from, to) in [(2, 0), (0, 2)] {
+        let mut load = Load::start(Cluster::down(12, 1), &[]);
+        let loss = LinkLoss {
+            drops_full_segments: true,
+            ..LinkLoss::default()
+        };
+        load.cluster.net.losses.insert((from, to), loss);
 
-    // It forwards this to the controller, again on each new link.
-    let long = "1:1,".repeat(500) + "1:1";
-    let configs = [("leader.replication.throttled.replicas", &*long)];
-    load.cluster
-        .send_request(2, &create_topic_request("large", 1, &configs), 7);
+        // The request is forwarded, and its change replicated, again on each new link.
+        let long = "1:1,".repeat(500) + "1:1";
+        let configs = [("leader.replication.throttled.replicas", &*long)];
+        load.cluster
+            .send_request(from, &create_topic_request("large", 1, &configs), 7);
 
-    load.until("it is replaced", Span::seconds(2), |it| !it.leads(2));
+        load.until("it is replaced", Span::seconds(2), |it| !it.leads(2));
+    }
 }
 
 #[test]
