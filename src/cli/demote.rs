@@ -64,7 +64,10 @@ pub fn promote(options: &Demotion, connector: &Connector) -> Result<u8, Failure>
     let (node, mut client) = (NodeId(options.node), options.broker.connect(connector)?);
     balance::call(&mut client, BalanceRequest::Promote(node))?;
     match Status::gather(&mut client)?.slow_cause_of(node.broker_id()) {
-        None => print_line(format_args!("Node {} is not demoted.", node.0)),
+        None => print_line(format_args!(
+            "Node {} rejoins the ISRs, and may lead again.",
+            node.0
+        )),
         Some(cause) => print_line(format_args!(
             "Node {} is still slow, probably because of its {}. The controller demotes it again \
              unless auto.demote.enable is false.",

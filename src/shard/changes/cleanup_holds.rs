@@ -23,7 +23,8 @@ const DIFFERING_SINCE_UPGRADE: &str = "The brokers' defaults have differed since
 const FULL_DISK: &str = "Compaction needs free space, and a disk is full. Enlarge it, delete \
     topics or other files, or shorten a retention.";
 const MISSING_REPLICA: &str = "Partitions that lack a replica in sync keep their tombstones, and \
-    records above the high watermark. Let the replica catch up, or remove its node.";
+    records above the high watermark. Let the replica catch up, end its node's demotion, or \
+    remove its node.";
 const OPEN_TRANSACTION: &str = "Compaction stops at a transaction that has been open for over 15 \
     minutes. Find it with 'thalweg transaction list', and abort it.";
 const DAMAGE: &str = "A damaged partition is not compacted until its repair. Start the nodes that \

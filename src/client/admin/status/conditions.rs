@@ -9,7 +9,8 @@ use thalweg_base::condition::{DemotedBy, SlowCause};
 impl Node {
     /// Returns the words for the table, if the node is slow or demoted.
     pub(super) fn condition_text(&self) -> Option<String> {
-        let slow = self.condition.slow.map(|it| format!("slow {}", it.name()));
+        let slow = self.condition.slow.filter(|_| self.is_up);
+        let slow = slow.map(|it| format!("slow {}", it.name()));
         let demoted = self.condition.demoted_by.map(|_| "demoted".to_owned());
         let words = Vec::from_iter(slow.into_iter().chain(demoted));
         (!words.is_empty()).then(|| words.join(", "))
@@ -41,7 +42,7 @@ impl Status {
                 ),
             };
             let demoted = condition.demoted_by.map(|_| ", and is demoted");
-            let (message, remedy) = match condition.slow {
+            let (message, remedy) = match condition.slow.filter(|_| node.is_up) {
                 Some(cause) => (
                     format!(
                         "node {number} is slow, probably because of its {}{}",
@@ -108,9 +109,25 @@ mod tests {
     }
 
     #[test]
-    fn a_cleanly_stopped_node_is_not_called_missing() {
+    fn the_replicas_of_a_demoted_node_are_not_expected_to_be_in_sync() {
+        let demoted = Condition {
+            demoted_by: Some(DemotedBy::Operator),
+            ..Condition::default()
+        };
+        let advises_doctor = |condition| {
+            let mut status = status_with(true, condition);
+            status.under_replicated = 5;
+            status.to_string().contains("thalweg doctor")
+        };
+
+        assert!(advises_doctor(Condition::default()) && !advises_doctor(demoted));
+    }
+
+    #[test]
+    fn a_cleanly_stopped_node_is_not_called_missing_or_slow() {
         let stopped = Condition {
             is_stopped: true,
+            slow: Some(SlowCause::Process),
             ..Condition::default()
         };
 

@@ -35,8 +35,10 @@ impl Status {
     pub(super) fn sync_remedy(&self) -> Option<String> {
         let remedy = "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' \
                       with each node's --peers and --node-id: the nodes may not reach each other.";
-        let can_replicate = |node: &Node| node.is_up && !node.is_storage_offline;
-        let applies = self.degraded() > 0 && self.nodes.values().all(can_replicate);
+        let should_be_in_sync = |node: &Node| {
+            node.is_up && !node.is_storage_offline && node.condition.demoted_by.is_none()
+        };
+        let applies = self.degraded() > 0 && self.nodes.values().all(should_be_in_sync);
         applies.then(|| remedy.to_owned())
     }
 

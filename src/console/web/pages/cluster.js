@@ -1,4 +1,4 @@
-// The cluster map: nodes, the links between them, their shards, their disks and the moves.
+// The cluster map: nodes, their links, shards and disks, and the moves.
 
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
@@ -54,7 +54,7 @@ export function health(cluster) {
   return cluster.moves.total > 0 ? badge("Balancing") : badge("Healthy", "good");
 }
 
-/** Shows the findings of `thalweg cluster status`, and any moves. @param {Cluster} cluster */
+/** Shows the findings of `cluster status`, and any moves. @param {Cluster} cluster */
 export function findings(cluster) {
   const prose = (/** @type {string} */ text) =>
     text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
@@ -77,7 +77,7 @@ function merge(cluster, rows) {
     });
 }
 
-/** Returns a node's state and its tone. @param {MapNode} node */
+/** Returns the state and its tone. @param {MapNode} node */
 function stateOf({ status, figures }) {
   if (figures?.is_disk_full && !figures.is_silent) return ["Disk full", "bad"];
   if (status?.is_stopped) return ["Stopped", "warn"];
