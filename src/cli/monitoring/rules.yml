@@ -88,8 +88,8 @@ groups:
 
   - name: thalweg-consumers
     rules:
+      # No node reports a group while its coordinator changes, which must not restart the delay.
       - alert: ThalwegGroupLagging
-        # No node reports a group while its coordinator changes, which must not restart the delay.
         expr: max by (job, group, topic) (last_over_time(thalweg_group_lag_seconds[2m])) > 300
         for: 5m
         labels: {severity: warning}
