@@ -81,6 +81,8 @@ class Nodes(Cluster):
         return ["--node-id", str(node), "--data-dir", self.data(node), "--peers", self.peers,
                 "--listen", f"PLAINTEXT://{self.addresses[node]},SSL://{self.tls[node]}",
                 "--metrics", self.metrics[node],
+                # The alerts about slow commits need a slow node that stays in the ISR.
+                "--override=auto.demote.enable=false",
                 f"--override=ssl.key.location={self.keys.key(f'n{node}')}",
                 f"--override=ssl.certificate.location={self.keys.certificate(f'n{node}')}"]
 

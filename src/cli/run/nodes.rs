@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
+use thalweg_cluster::AUTO_DEMOTE_KEY;
 use thalweg_runtime::process::{self, Signal};
 
 use super::Run;
@@ -31,11 +32,16 @@ impl Nodes {
         let ports = Ports::reserve(2 * options.nodes)?;
         let mut servers = ports.addresses.clone();
         let peers = servers.split_off(options.nodes.into());
+        let mut overrides = options.overrides.clone();
+        // A node that is paused twice would be demoted, and the next fault would wait for its end.
+        if options.fault.is_some() && overrides.iter().all(|(key, _)| key != AUTO_DEMOTE_KEY) {
+            overrides.push((AUTO_DEMOTE_KEY.to_owned(), "false".to_owned()));
+        }
         Ok(Self {
             directory: directory.to_owned(),
             servers,
             peers: (options.nodes > 1).then(|| peers.join(",")),
-            overrides: options.overrides.clone(),
+            overrides,
             running: BTreeMap::new(),
             stopping: None,
             _ports: ports,
