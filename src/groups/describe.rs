@@ -82,10 +82,15 @@ impl Group {
                     .iter()
                     .any(|word| word.trim().eq_ignore_ascii_case(name))
         };
+        // As in Kafka, a group is listed as before until its deletion is committed.
+        let classic = match self.state {
+            State::Dead => State::Empty.name(),
+            _ => self.state.name(),
+        };
         let (state, kind, protocol_type) = match (&self.consumer, &self.streams) {
             (Some(group), _) => (group.state(), "consumer", Some("consumer".into())),
             (None, Some(group)) => (group.state(), "streams", Some("streams".into())),
-            (None, None) => (self.state.name(), "classic", self.protocol_type.clone()),
+            (None, None) => (classic, "classic", self.protocol_type.clone()),
         };
         (names(states, state) && names(types, kind)).then(|| Listed {
             group: self.id.clone(),

@@ -244,6 +244,26 @@ fn a_group_with_many_offsets_is_deleted_in_several_batches() {
 }
 
 #[test]
+fn a_group_is_listed_as_empty_until_its_deletion_is_committed() {
+    let mut world = World::new();
+    commit_partitions(&mut world, 1);
+    let states = |world: &mut World| {
+        let (states, types) = Default::default();
+        let token = world.send(GroupRequest::List { states, types });
+        match world.take(token) {
+            Some(GroupResponse::Listed(Ok(it))) => Vec::from_iter(it.iter().map(|it| it.state)),
+            other => panic!("{other:?}"),
+        }
+    };
+
+    world.send(delete());
+
+    assert_eq!(states(&mut world), ["Empty"]);
+    world.flush();
+    assert!(states(&mut world).is_empty());
+}
+
+#[test]
 fn a_group_stays_if_any_of_its_tombstones_could_not_be_written() {
     let mut world = World::new();
     commit_partitions(&mut world, 1_500);
