@@ -115,8 +115,10 @@ pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(),
         return Ok(());
     }
     // Metadata does not show a node that has yet to catch up with the quorum.
-    let connector = Connector::plaintext();
-    let status = Admin::new(&connector, &servers.join(",")).status()?;
-    let verdict = status.most_critical_view(&connector).verdict();
-    verdict.map_err(|failure| Failure::try_again(failure.message))
+    servers.iter().try_for_each(|server| {
+        let status = Admin::new(&Connector::plaintext(), server).status()?;
+        // A node counts as slow for ten seconds after its second pause, but has all its records.
+        let verdict = status.without_slow_nodes().verdict();
+        verdict.map_err(|failure| Failure::try_again(failure.message))
+    })
 }

@@ -28,6 +28,23 @@ impl Status {
         self.nodes.get(&broker)?.condition.slow
     }
 
+    /// Returns the status with no node named slow. A demotion stays.
+    pub fn without_slow_nodes(mut self) -> Self {
+        (self.nodes.values_mut()).for_each(|it| it.condition.slow = None);
+        self
+    }
+
+    /// Returns why the controller does not demote the slow node `id`.
+    fn why_not_demoted(&self, id: i32) -> String {
+        let mut others = self.nodes.values().filter(|it| it.id != id);
+        let unfit = others.find(|it| !it.is_up || it.condition.demoted_by.is_some());
+        match unfit.map(|it| (self.numbers.of(it.id), it.is_up)) {
+            Some((number, true)) => format!("node {number} is demoted"),
+            Some((number, false)) => format!("node {number} is down"),
+            None => "auto.demote.enable is false".to_owned(),
+        }
+    }
+
     pub(super) fn condition_findings(&self) -> impl Iterator<Item = Finding> + '_ {
         self.nodes.values().filter_map(|node| {
             let (number, condition) = (self.numbers.of(node.id), node.condition);
@@ -37,8 +54,8 @@ impl Status {
                 }
                 Some(DemotedBy::Controller) => "It is taken back once it is well.".to_owned(),
                 None => format!(
-                    "It is not demoted, because another node is down or demoted, or \
-                     auto.demote.enable is false. 'thalweg cluster demote {number}' does that."
+                    "It is not demoted, because {}. 'thalweg cluster demote {number}' does that.",
+                    self.why_not_demoted(node.id)
                 ),
             };
             let demoted = condition.demoted_by.map(|_| ", and is demoted");
@@ -106,6 +123,22 @@ mod tests {
             "{text}"
         );
         assert_eq!(json["nodes"][0]["slow_cause"], "disk");
+        assert!(status.without_slow_nodes().problems().is_empty());
+    }
+
+    #[test]
+    fn the_reason_why_a_slow_node_is_not_demoted_is_named() {
+        let reason = |is_up, demoted_by| {
+            let other = Condition {
+                demoted_by,
+                ..Condition::default()
+            };
+            status_with(is_up, other).why_not_demoted(1000)
+        };
+
+        assert_eq!(reason(true, None), "auto.demote.enable is false");
+        assert_eq!(reason(false, None), "node 2 is down");
+        assert_eq!(reason(true, Some(DemotedBy::Operator)), "node 2 is demoted");
     }
 
     #[test]
