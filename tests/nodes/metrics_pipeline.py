@@ -202,7 +202,9 @@ class Store(ThreadingHTTPServer):
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), StoreHandler)
-        self.is_down, self.refusals, self.taken = False, 0, b""
+        self.is_down, self.refusals = False, 0
+        #: A list, because the Collector posts from several threads, and `+=` would lose a body.
+        self.taken: list[bytes] = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
@@ -214,7 +216,7 @@ class StoreHandler(BaseHTTPRequestHandler):
         if is_down:
             store.refusals += 1
         else:
-            store.taken += gzip.decompress(body)
+            store.taken.append(gzip.decompress(body))
         self.send_response(503 if is_down else 200)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -246,7 +248,8 @@ def check_three_nodes(cluster: Cluster, program: str, folder: Path) -> None:
         assert fetch(f"http://{receiver}/v1/metrics", otlp(shown))[0] == 200
 
     def await_stored(hosts: list[str]) -> None:
-        cluster.until(f"{hosts} are stored", lambda: all(it.encode() in store.taken for it in hosts))
+        cluster.until(f"{hosts} are stored",
+                      lambda: all(it.encode() in b"".join(store.taken) for it in hosts))
 
     cluster.run(*blocks("shell")[2].split()[1:])
     for partition in range(6):
