@@ -183,7 +183,7 @@ pub enum Cluster {
     /// the longer log does, if it starts within 5 s of the other.
     #[command(after_help = "Example:\n  thalweg cluster recover --data-dir ./thalweg-data")]
     Recover(Recover),
-    /// Make a node lead nothing and be awaited by nobody, while it keeps its replicas.
+    /// Move a node's leaderships away and take it out of the ISRs; it keeps its replicas.
     ///
     /// No record is lost. The node goes on copying, and is in the ISR only where a partition needs
     /// it for min.insync.replicas. That lasts until 'cluster promote', also after a restart.

@@ -117,7 +117,7 @@ pub(crate) fn call(
         )),
         Some(Ok(response)) => Ok(response),
         Some(Err(_)) | None => Err(Failure::failed(
-            "this broker does not move replicas by itself: it is not Thalweg, or another version",
+            "this broker does not know the command: it is not Thalweg, or an older version",
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! Demoted nodes, which lead nothing and are awaited by nobody, but keep their replicas.
+//! Demoted nodes, which keep their replicas, but lead nothing and delay no commit.
 //!
 //! The commit rule is unchanged: a demoted node is simply kept out of every ISR that reaches min
 //! ISR without it. Its leaders go on sending it records, so it can join at once where it is needed.
@@ -92,7 +92,15 @@ impl Metadata {
         }
         let (before, mut after) = (self.condition(node), self.condition(node));
         let by_operator = before.demoted_by.filter(|it| *it == DemotedBy::Operator);
+        let is_last = || self.brokers().all(|it| it == node || self.is_demoted(it));
         match command {
+            ConditionCommand::Demote if !self.is_demoted(node) && is_last() => {
+                return refused(format!(
+                    "node {} is the only broker that is not demoted, so no other could lead its \
+                     partitions",
+                    node.0
+                ));
+            }
             ConditionCommand::Demote => after.demoted_by = Some(DemotedBy::Operator),
             ConditionCommand::Promote => after.demoted_by = None,
             ConditionCommand::Slow {
@@ -158,6 +166,8 @@ impl Metadata {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::test_world::World;
     use crate::{Command, Replicas, snapshot};
@@ -262,6 +272,31 @@ mod tests {
 
         let after = apply(&mut world, A, ConditionCommand::Demote);
         assert_eq!(after, Condition::default());
+    }
+
+    #[test]
+    fn an_operator_cannot_demote_all_brokers() {
+        let mut world = world();
+
+        let after = [A, B, C].map(|node| apply(&mut world, node, ConditionCommand::Demote));
+
+        assert_eq!(after.map(|it| it.demoted_by.is_some()), [true, true, false]);
+    }
+
+    #[test]
+    fn a_demoted_node_leads_no_partition_of_a_new_topic() {
+        for has_sets in [false, true] {
+            let mut world = world();
+            if has_sets {
+                world.create("old", 3, Replicas::Factor(1), 1);
+            }
+            apply(&mut world, A, ConditionCommand::Demote);
+
+            world.create("one", 6, Replicas::Factor(1), 1);
+
+            let leaders = BTreeSet::from_iter((0..6).map(|it| world.set("one", it).leader));
+            assert_eq!(leaders, [Some(B), Some(C)].into());
+        }
     }
 
     #[test]

@@ -136,7 +136,13 @@ impl Metadata {
         let sets: Vec<&Arc<ReplicaSet>> = sets.collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
-                let turns = self.round_robin(self.usable(sets, *factor), led);
+                let mut sets = self.usable(sets, *factor);
+                let can_avoid_demoted =
+                    |set: &&Arc<ReplicaSet>| set.nodes.iter().any(|it| !self.is_demoted(*it));
+                if sets.iter().any(can_avoid_demoted) {
+                    sets.retain(can_avoid_demoted);
+                }
+                let turns = self.round_robin(sets, led);
                 Some(turns.into_iter().take(count as usize).cloned().collect())
             }
             Replicas::Listed(lists) => {
