@@ -139,16 +139,23 @@ impl Evidence<'_> {
         let is_compared = |other: NodeId| other != node && !self.metadata.is_slow(other);
         let served = reported.peers.values().map(|it| it.copying_ms).max();
         let excused_ms = self.copying_ms().max(served.unwrap_or(0));
-        let accusers = self.others.iter().filter(|(_, report)| {
-            let times = report.of(node);
-            let others = report.peers.iter().filter(|it| is_compared(*it.0));
-            let noise_ms = others.fold(report.paused_ms, |max, it| max.max(it.1.delayed_ms));
-            times.late_ms.saturating_sub(excused_ms) >= LATE_MS
-                && times.link_ms >= times.late_ms / 2
-                && times.late_ms / FACTOR >= noise_ms
-        });
-        match Vec::from_iter(accusers)[..] {
+        // The nodes that find this node late for `time`, and their other peers not.
+        let witnesses = |time: fn(PeerTimes) -> u64| {
+            Vec::from_iter(self.others.iter().filter(|(_, report)| {
+                let times = report.of(node);
+                let others = report.peers.iter().filter(|it| is_compared(*it.0));
+                let noise_ms = others.fold(report.paused_ms, |max, it| max.max(it.1.delayed_ms));
+                time(times).saturating_sub(excused_ms) >= LATE_MS
+                    && times.late_ms >= NOISE_MS
+                    && times.link_ms >= times.late_ms / 2
+                    && time(times) / FACTOR >= noise_ms
+            }))
+        };
+        match witnesses(|it| it.late_ms)[..] {
             [] => false,
+            // Lost packets delay the few pings of a follower only now and then, but its records
+            // all the time.
+            [(only, _)] if witnesses(|it| it.link_ms).iter().any(|it| it.0 != *only) => true,
             // Two nodes that find each other late do not say which of them is at fault.
             [(only, _)] => {
                 reported.of(*only).link_ms >= NOISE_MS && reported.of(*only).late_ms < NOISE_MS

@@ -13,7 +13,7 @@ const DELAY_MIN: Span = Span::millis(20);
 /// A follower with this much in flight has little headroom, even if it has no queue yet.
 const BUSY_BYTES: usize = 64 << 10;
 /// One stall counts for at most this long. A longer one is left to the timeouts of the ISR and of
-/// fencing, so that a single pause demotes nobody.
+/// fencing, so that a single pause causes no demotion.
 const STALL_MAX: Span = Span::millis(900);
 /// A peer flaps if it falls silent within `FLAP_WINDOW` of a silence of `OUTAGE_MIN`.
 const OUTAGE_MIN: Span = Span::millis(1_200);
@@ -172,7 +172,7 @@ impl LatencyMonitor {
             if std::mem::take(&mut history.is_in_outage) {
                 history.outage_ended = Some(now);
             }
-        // A node that receives from nobody is itself the one that is cut off.
+        // If all peers are silent, it is this node that is cut off.
         } else if peer.process != 0 && all.iter().any(|it| it.silence.0 < SUSPECT_SILENCE.0 / 2) {
             history.is_in_outage |= peer.silence >= OUTAGE_MIN;
             if (history.outage_ended).is_some_and(|at| now.since(at) < FLAP_WINDOW) {

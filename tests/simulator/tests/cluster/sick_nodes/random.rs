@@ -232,6 +232,11 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 }
 
 #[test]
+fn a_lossy_leader_is_demoted_although_one_follower_seldom_loses_a_ping() {
+    one_sick_node(70_210, &[]);
+}
+
+#[test]
 fn no_node_is_demoted_unless_it_is_sick() {
     check_seeds(6, no_sick_node);
 }
