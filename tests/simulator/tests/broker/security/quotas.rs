@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::shares::{Member, fetched_partition, values_of};
+use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
@@ -43,15 +44,26 @@ fn producers_on_different_shards_share_the_quota_of_their_user() {
 
 #[test]
 fn a_quota_holds_in_every_five_seconds_with_any_connections_and_shards() {
-    for (connections, request_bytes) in [(1, 1_000), (1, 50_000), (4, 20_000), (12, 5_000)] {
+    const RECORD_BYTES: usize = 1_000;
+    let mixed = vec![1_000, 50_000, 5_000, 20_000, 50_000, 1_000];
+    // The bytes of each connection's requests. The largest is worth a second.
+    for sizes in [
+        vec![1_000],
+        vec![RATE],
+        vec![RATE; 4],
+        vec![5_000; 12],
+        mixed,
+    ] {
         let (mut broker, admin) = secured(2);
         broker.set_quota(admin, "producer_byte_rate", RATE as f64);
-        let request = produce_of("a", 0, 1, batch_of(&vec![0; request_bytes]));
-        let sockets = Vec::from_iter((0..connections).map(|it| broker.connect_to(it % 2)));
+        let sockets = Vec::from_iter((0..sizes.len()).map(|it| broker.connect_to(it as u16 % 2)));
         let sockets = Vec::from_iter(sockets.into_iter().map(|it| broker.log_in(it, "admin")));
         // Every connection always has requests waiting.
-        for socket in &sockets {
-            (0..=40 * RATE / request_bytes / sockets.len())
+        for (socket, bytes) in sockets.iter().zip(&sizes) {
+            let add = |batch: BatchBuilder, _| batch.value(1_760_000_000_000, &[0; RECORD_BYTES]);
+            let batch = (0..bytes / RECORD_BYTES).fold(BatchBuilder::new(), add);
+            let request = produce_of("a", 0, 1, batch.build());
+            (0..=40 * RATE / sizes.iter().sum::<usize>())
                 .for_each(|_| _ = broker.send(*socket, &request, 9));
         }
         let known = broker
@@ -61,17 +73,17 @@ fn a_quota_holds_in_every_five_seconds_with_any_connections_and_shards() {
             .known_metadata();
         let place = known.unwrap().partition("a", 0).unwrap();
 
-        let totals = Vec::from_iter((0..300).map(|_| {
+        let totals = Vec::from_iter((0..330).map(|_| {
             broker.advance(Span::millis(100));
             let replicas = broker.world.machine(place.shard).unwrap().parts().replicas;
             let records = replicas.journal.range(place.stream).map_or(0, |it| it.1.0);
-            records as f64 * request_bytes as f64 / RATE as f64
+            records as f64 * RECORD_BYTES as f64 / RATE as f64
         }));
 
-        let after_burst = &totals[20..];
+        let after_burst = &totals[50..];
         let peak = (after_burst.windows(51).map(|it| it[50] - it[0])).fold(0.0, f64::max) / 5.0;
         let mean = (after_burst[279] - after_burst[0]) / 27.9;
-        assert!(peak <= 1.25 && mean > 0.9, "{connections}: {peak}, {mean}");
+        assert!(peak <= 1.25 && mean > 0.9, "{sizes:?}: {peak}, {mean}");
     }
 }
 
