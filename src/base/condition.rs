@@ -13,7 +13,7 @@ pub enum SlowCause {
     Network,
 }
 
-/// Who has demoted a node. Only an operator ends an operator's demotion.
+/// The origin of a demotion. The controller ends only its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DemotedBy {

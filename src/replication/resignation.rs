@@ -31,6 +31,20 @@ pub struct Isolation {
     checked_at: Ticks,
 }
 
+impl Isolation {
+    /// Adds the time since the last call if `is_stalled`, or starts again. Returns the sum.
+    fn note(&mut self, is_over: bool, is_stalled: bool, now: Ticks) -> Span {
+        let checked_at = std::mem::replace(&mut self.checked_at, now);
+        if is_over || self.since == Ticks(0) {
+            (self.stalled, self.since) = (Span(0), now);
+        } else if is_stalled {
+            // A pause of this process says nothing about its links.
+            self.stalled.0 += now.since(checked_at).0.min(2 * PEER_TICK.0);
+        }
+        self.stalled
+    }
+}
+
 /// The resignations of one shard.
 #[derive(Debug, Default)]
 pub struct Resignations {
@@ -89,20 +103,15 @@ impl Replicator {
                 !it.is_up || is_failing(it) && !is_planted("a link counts as progress")
             })
         });
-        let isolation = &mut state.isolation;
-        let checked_at = std::mem::replace(&mut isolation.checked_at, now);
         let could_commit = others.clone().count() >= usize::from(set.min_isr());
+        let checked_at = state.isolation.checked_at;
         let has_progress =
             (links.clone().flatten()).any(|it| it.sending.large_frame_at > checked_at);
-        if !could_commit || has_progress || set.has_min_isr() && !is_stalled || since == Ticks(0) {
-            (isolation.stalled, isolation.since) = (Span(0), now);
-        } else if is_stalled {
-            // A pause of this process says nothing about its links.
-            isolation.stalled.0 += now.since(checked_at).0.min(2 * PEER_TICK.0);
-        }
+        let is_over = !could_commit || has_progress || set.has_min_isr() && !is_stalled;
+        let stalled = state.isolation.note(is_over, is_stalled, now);
         let wait = self.resignations.wait(state.is_demoted, now);
         let has_successor = others.clone().any(|node| set.may_lead(node));
-        if !is_stalled || isolation.stalled < wait || !has_successor {
+        if !is_stalled || stalled < wait || !has_successor {
             return;
         }
         // A link that lasts may just be slow. The ISR shrinks by its timeouts if it is not.

@@ -69,16 +69,14 @@ impl DeviceSpeed {
     pub fn on_done(&mut self, length: ByteCount, began: Ticks, now: Ticks) {
         let took = now.since(began);
         self.last = (now, took);
-        let in_flight = length.0 * JOURNAL_GROUPS_IN_FLIGHT as u64;
+        let measured = length.0 * JOURNAL_GROUPS_IN_FLIGHT as u64 * BACKLOG_TIME.0 / took.0.max(1);
         if length.0 >= MEASURED_BYTES_MIN {
             // One stall or one write to a cache changes the limit by a bounded factor.
-            let limit =
-                (in_flight * BACKLOG_TIME.0 / took.0.max(1)).clamp(self.limit / 4, self.limit * 2);
+            let limit = measured.clamp(self.limit / 4, self.limit * 2);
             self.limit = limit.clamp(MEASURED_BYTES_MIN, STAGED_BYTES_MAX.0);
         } else if self.limit < UNMEASURED_LIMIT {
             // A low limit keeps the groups small, so these must be able to raise it.
-            let at_least = in_flight * BACKLOG_TIME.0 / took.0.max(1);
-            self.limit = at_least.clamp(self.limit, UNMEASURED_LIMIT.min(self.limit * 2));
+            self.limit = measured.clamp(self.limit, UNMEASURED_LIMIT.min(self.limit * 2));
         }
     }
 }
