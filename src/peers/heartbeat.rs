@@ -119,6 +119,7 @@ impl Peers {
             }),
             ping: ping.map(|(delay, stalled)| (control.excess(delay), stalled)),
             queued: records.excess(queued.0),
+            queue_stalled: queued.1,
             silence: if is_first {
                 now.since(contact.last_received)
             } else {

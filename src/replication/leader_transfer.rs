@@ -14,6 +14,7 @@ use super::leader::LeaderState;
 use super::replicator::{IsrChange, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::Metadata;
+use thalweg_journal::Sequence;
 
 /// How long a leader that shuts down waits for the rest of the ISR after its first follower has all
 /// records. Healthy followers differ by far less, and a shrink can pause writes with `acks=all`.
@@ -26,7 +27,15 @@ impl LeaderState {
         if metadata.is_transfer_due(&self.set) {
             if self.transfer_after.is_none() {
                 storage.journal.seal();
-                self.transfer_after = Some(storage.journal.newest_staged());
+                // A slow leader's backlog can take seconds, and only `acks=1` needs the wait.
+                let is_slow = self.set.leader.is_some_and(|it| metadata.is_slow(it));
+                let may_leave_backlog = is_slow && !storage.partitions.has_leader_acks(self.set.id);
+                let newest = storage.journal.newest_staged();
+                self.transfer_after = Some(if may_leave_backlog {
+                    Sequence(0)
+                } else {
+                    newest
+                });
             }
         } else if !self.has_requested_transfer {
             // A demotion has begun or ended, which changes no set.
@@ -84,7 +93,6 @@ mod tests {
     use super::*;
     use thalweg_base::ShardId;
     use thalweg_cluster::{ReplicaSet, SetId, SetKind};
-    use thalweg_journal::Sequence;
     use thalweg_log::LeaderEpoch;
 
     /// Returns a leader whose transfer is due, and whose follower 2 has all records.

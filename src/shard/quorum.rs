@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use thalweg_admin::InForce;
 use thalweg_admin::replicas::{PlacementContext, count};
+use thalweg_base::condition::SlowCause;
 use thalweg_base::liveness::FENCING_DELAY_MAX;
 use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 use thalweg_cluster::growth::{Follower, STEADY};
@@ -482,7 +483,15 @@ fn hand_over_if_due(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Tic
     let successor = successor.filter(|it| !is_unfit(quorum.metadata(), *it));
     // A change that is in flight would wait for the election.
     let is_settled = quorum.last() == quorum.metadata().version();
-    if let Some(successor) = successor.filter(|_| is_settled)
+    // With a slow disk this node follows the next controller only seconds later, and could not ask
+    // it for the transfer of its own partitions until then.
+    let (metadata, node) = (quorum.metadata(), cluster.peers.local_node());
+    let is_transferring = metadata.condition(node).slow == Some(SlowCause::Disk)
+        && (metadata.sets()).any(|it| it.leader == Some(node) && metadata.is_transfer_due(it));
+    let since = cluster.transferring_since.filter(|_| is_transferring);
+    cluster.transferring_since = since.or(is_transferring.then_some(now));
+    let waits = (cluster.transferring_since).is_some_and(|it| now.since(it) < HAND_OVER_INTERVAL);
+    if let Some(successor) = successor.filter(|_| is_settled && !waits)
         && now.since(cluster.handed_over_at) >= HAND_OVER_INTERVAL
     {
         cluster.handed_over_at = now;

@@ -26,6 +26,8 @@ const NOISE_MS: u64 = LATE_MS / 3;
 const DISK_DELAY_MIN: u64 = 30;
 /// A write that takes this long is not explained by load.
 const STALLED_WRITE_MS: u64 = 500;
+/// Nodes sort at different times, and on a narrow disk a write then waits for the sorter's steps.
+const SORTING_WRITE_MS: u64 = 120;
 /// The bytes a second from which a node's load is heavy: twice what 100 Mbit/s carry.
 const HEAVY_RATE: u64 = 25_000_000;
 /// The time for which a node must be well doubles with each relapse, up to 320 s.
@@ -102,25 +104,31 @@ impl SlowNodeDetector {
 impl Evidence<'_> {
     fn cause(&self) -> Option<SlowCause> {
         let (node, reported) = (self.node, self.reported);
-        let is_accused = (self.others.iter()).any(|it| it.1.of(node).late_ms >= LATE_MS);
-        if !is_accused && reported.late_ms < LATE_MS {
+        let late_ms = self.others.iter().map(|it| it.1.of(node).late_ms);
+        let late_ms = late_ms.max().unwrap_or(0);
+        // Pings can miss most pauses of a process, and most losses on a link.
+        let is_accused = late_ms >= LATE_MS || late_ms >= NOISE_MS && reported.paused_ms >= LATE_MS;
+        let is_network_slow = self.is_network_slow();
+        if !is_accused && !is_network_slow && reported.late_ms < LATE_MS {
             return None;
         }
         if is_planted("any queue is a sickness") {
             return Some(SlowCause::Network);
         }
         let is_heavy = reported.write_rate >= HEAVY_RATE;
-        let late_ms = self.others.iter().map(|it| it.1.of(node).late_ms);
-        let is_loaded =
-            is_heavy || late_ms.fold(reported.late_ms, u64::max) < LATE_MS + self.copying_ms();
+        let is_loaded = is_heavy || late_ms.max(reported.late_ms) < LATE_MS + self.copying_ms();
         let is_paused = reported.paused_ms >= NOISE_MS;
         let is_disk_slow = reported.disk_delay >= DISK_DELAY_MIN;
         if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
             Some(SlowCause::Process)
         } else if is_disk_slow && self.stands_out(|it| it.disk_delay) {
-            (!is_loaded || reported.longest_write_ms >= STALLED_WRITE_MS).then_some(SlowCause::Disk)
+            let write_ms_min = match is_loaded {
+                true => STALLED_WRITE_MS,
+                false => SORTING_WRITE_MS * u64::from(reported.sorting_ms >= NOISE_MS),
+            };
+            (reported.longest_write_ms >= write_ms_min).then_some(SlowCause::Disk)
         } else {
-            (!is_heavy && !is_paused && self.is_network_slow()).then_some(SlowCause::Network)
+            (!is_heavy && !is_paused && is_network_slow).then_some(SlowCause::Network)
         }
     }
 
@@ -152,10 +160,10 @@ impl Evidence<'_> {
             }))
         };
         match witnesses(|it| it.late_ms)[..] {
-            [] => false,
             // Lost packets delay the few pings of a follower only now and then, but its records
             // all the time.
-            [(only, _)] if witnesses(|it| it.link_ms).iter().any(|it| it.0 != *only) => true,
+            _ if witnesses(|it| it.queued_ms).len() > 1 => true,
+            [] => false,
             // Two nodes that find each other late do not say which of them is at fault.
             [(only, _)] => {
                 reported.of(*only).link_ms >= NOISE_MS && reported.of(*only).late_ms < NOISE_MS

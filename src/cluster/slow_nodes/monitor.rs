@@ -36,6 +36,8 @@ pub struct LocalSample {
     pub stalled: Span,
     /// The bytes that the journal has written since its start.
     pub written_bytes: u64,
+    /// Whether the journal is sorting a segment.
+    pub is_sorting: bool,
 }
 
 /// The state of a follower that has been sent records lately.
@@ -65,6 +67,8 @@ pub struct PeerSample {
     pub ping: Option<(Span, Span)>,
     /// The delay of pings behind records.
     pub queued: Span,
+    /// For how long none of those has been answered.
+    pub queue_stalled: Span,
     /// The time since its last bytes. Only shard 0 gives it.
     pub silence: Span,
 }
@@ -128,8 +132,9 @@ impl LatencyMonitor {
 
         let before = std::mem::replace(&mut self.written_bytes, local.written_bytes);
         sums.write_rate += local.written_bytes - before;
+        sums.sorting_ms += ms * u64::from(local.is_sorting);
         if local.paused >= DELAY_MIN {
-            sums.paused_ms += millis(local.paused);
+            sums.paused_ms += millis(local.paused.min(STALL_MAX));
         } else if local.write.0 >= DELAY_MIN.0 / 2 {
             sums.disk_delay += millis(local.write) * ms;
             sums.longest_write_ms = sums.longest_write_ms.max(millis(local.write));
@@ -149,6 +154,8 @@ impl LatencyMonitor {
                 times.delayed_ms += ms * u64::from(is_delayed);
                 times.late_ms += ms * u64::from(peer.is_late(peers, local.write));
                 times.link_ms += ms * u64::from(is_link_slow);
+                let is_queued = peer.queued >= DELAY_MIN && peer.queue_stalled < STALL_MAX;
+                times.queued_ms += ms * u64::from(is_queued);
                 times.copying_ms += ms * u64::from(ack.is_copying);
             }
         }
@@ -202,7 +209,7 @@ impl LatencyMonitor {
                     delayed_ms: 2 * LATE_MS,
                     late_ms: 2 * LATE_MS,
                     link_ms: 2 * LATE_MS,
-                    copying_ms: 0,
+                    ..PeerTimes::default()
                 };
                 report.peers.insert(*node, flaps);
             }

@@ -24,6 +24,8 @@ pub(super) struct PeerTimes {
     pub late_ms: u64,
     /// Pings were delayed, which no disk causes.
     pub link_ms: u64,
+    /// Pings behind records were delayed, but some were answered.
+    pub queued_ms: u64,
     /// It was catching up from the reporting node.
     pub copying_ms: u64,
 }
@@ -36,11 +38,13 @@ pub struct LatencyReport {
     pub(super) peers: BTreeMap<NodeId, PeerTimes>,
     /// For how long the local disk was late, compared with the followers.
     pub(super) late_ms: u64,
-    /// For how long the process was not run.
+    /// For how long the process was not run. One pause counts for less than a second.
     pub(super) paused_ms: u64,
     /// The ages of slow writes, integrated over time, in milliseconds times seconds.
     pub(super) disk_delay: u64,
     pub(super) longest_write_ms: u64,
+    /// For how long a segment was being sorted.
+    pub(super) sorting_ms: u64,
     /// The bytes that were written per second, in the last two or three.
     pub(super) write_rate: u64,
 }
@@ -58,10 +62,12 @@ impl LatencyReport {
             times.delayed_ms = join(times.delayed_ms, other.delayed_ms);
             times.late_ms = join(times.late_ms, other.late_ms);
             times.link_ms = join(times.link_ms, other.link_ms);
+            times.queued_ms = join(times.queued_ms, other.queued_ms);
             times.copying_ms = join(times.copying_ms, other.copying_ms);
         }
         self.late_ms = join(self.late_ms, other.late_ms);
         self.paused_ms = join(self.paused_ms, other.paused_ms);
+        self.sorting_ms = join(self.sorting_ms, other.sorting_ms);
         self.disk_delay = join(self.disk_delay, other.disk_delay);
         self.longest_write_ms = self.longest_write_ms.max(other.longest_write_ms);
         self.write_rate = self.write_rate.saturating_add(other.write_rate);

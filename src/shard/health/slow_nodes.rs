@@ -50,6 +50,7 @@ impl Shard {
             write,
             stalled,
             written_bytes: journal.written_bytes(),
+            is_sorting: journal.has_sort_job(),
         };
         let state = &mut cluster.slow_nodes;
         state.monitor.sample(local, &Vec::from_iter(samples), now);
@@ -88,6 +89,7 @@ impl Shard {
 
     pub(crate) fn on_node_latencies(&mut self, from: NodeId, report: LatencyReport) {
         if let Some(cluster) = &mut self.cluster {
+            thalweg_base::trace!(from = from.0, ?report, "latency report");
             (cluster.slow_nodes.detector).on_report(from, report, self.turn.now.ticks);
         }
     }

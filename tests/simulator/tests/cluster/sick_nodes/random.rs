@@ -190,7 +190,8 @@ fn no_sick_node(seed: u64) {
         0 => (0..nodes).for_each(|node| run.restart(node, true, Span::millis(200))),
         1 => {
             let (node, rate) = (run.pick_replica(), pick(&mut run.random, &[15, 40]) * RATE);
-            run.set_disks(Span::micros(300), rate);
+            // With racks, one of five nodes has all partitions, and must have time to catch up.
+            run.set_disks(Span::micros(300), rate * nodes as u64 / 3);
             run.restart(node, false, Span::seconds(12));
         }
         2 => run.move_replicas(),
@@ -232,8 +233,17 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 }
 
 #[test]
-fn a_lossy_leader_is_demoted_although_one_follower_seldom_loses_a_ping() {
-    one_sick_node(70_210, &[]);
+fn commit_latency_recovers_in_the_hardest_known_runs() {
+    // Lossy leaders whose followers lose few pings, or whose backlog is long; pauses that the pings
+    // miss; a distant controller with a narrow disk.
+    for seed in [70_210, 80_112, 80_053, 80_171, 80_216] {
+        one_sick_node(seed, &[]);
+    }
+}
+
+#[test]
+fn a_node_that_sorts_before_the_others_is_not_named() {
+    no_sick_node(81_134);
 }
 
 #[test]

@@ -114,7 +114,9 @@ impl Run {
     /// Stops the leader while one follower is far behind, and another has all records.
     fn stop_beside_slow_follower(&mut self, id: PartitionId, random: &mut Random) -> Option<()> {
         let (set, leader) = (self.sim.set(id)?, self.sim.leader(id)?);
-        if set.in_sync.len() < 3 || !self.sim.can_spare(leader) {
+        // A demoted successor would pass the partition on to the slow follower.
+        let has_demoted = set.nodes.iter().any(|it| self.sim.metadata.is_demoted(*it));
+        if set.in_sync.len() < 3 || has_demoted || !self.sim.can_spare(leader) {
             return Some(());
         }
         let followers = set.in_sync.iter().map(|node| usize::from(node.0));
