@@ -110,6 +110,11 @@ impl Partitions {
         };
     }
 
+    /// Returns whether this leader of a set has acknowledged any record before its commit.
+    pub fn has_leader_acks(&self, set: SetId) -> bool {
+        self.pending.has_leader_acks(set)
+    }
+
     /// Sets whether later `acks=1` appends to a led set are acknowledged only once committed.
     pub fn delay_leader_acks(&mut self, set: SetId, is_delayed: bool) {
         if is_delayed {

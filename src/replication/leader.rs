@@ -333,11 +333,16 @@ impl Sending {
     }
 
     /// Returns each set in catch-up with the next partition and offset, or `None` if all is sent.
-    pub fn catch_up_positions(&self) -> impl Iterator<Item = (SetId, Option<(StreamId, Offset)>)> {
+    /// It skips the partitions that are `reading`, and a set that has no others.
+    pub fn catch_up_positions(
+        &self,
+        reading: &[StreamId],
+    ) -> impl Iterator<Item = (SetId, Option<(StreamId, Offset)>)> {
         self.sets.iter().filter_map(|(set, phase)| match phase {
+            Phase::Filling(behind) if behind.is_empty() => Some((*set, None)),
             Phase::Filling(behind) => {
-                let next = behind.first_key_value();
-                Some((*set, next.map(|(stream, from)| (*stream, *from))))
+                let (stream, from) = behind.iter().find(|it| !reading.contains(it.0))?;
+                Some((*set, Some((*stream, *from))))
             }
             Phase::Asked(..) | Phase::Live(_) => None,
         })

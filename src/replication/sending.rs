@@ -14,6 +14,13 @@ use thalweg_journal::{
 };
 use thalweg_log::{LeaderEpoch, Offset};
 
+/// The reads in flight for one link, each of another partition.
+const CATCH_UP_READS_MAX: usize = 4;
+
+fn catch_up_read_bytes() -> usize {
+    Limit::CatchUpReads.scaled_in_tests(512 << 10, 300)
+}
+
 /// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
 pub(super) fn unacknowledged_bytes_max() -> usize {
     Limit::UnacknowledgedBytes.scaled_in_tests(32 << 20, 2_000)
@@ -123,8 +130,8 @@ impl Replicator {
         self.out.push(peer, Frame::Entries(entries));
     }
 
-    /// Reads and sends catch-up data, the most urgent set first, until a read has to wait for the
-    /// disk.
+    /// Reads and sends catch-up data, the most urgent set first, until `CATCH_UP_READS_MAX` reads
+    /// wait for the disk.
     pub(super) fn drive_catch_up(
         &mut self,
         peer: NodeShard,
@@ -132,17 +139,21 @@ impl Replicator {
         now: Now,
     ) {
         loop {
-            let is_reading = self.reads.values().any(|(reader, _, _)| *reader == peer);
-            let is_due = |it: &mut Sending| it.needs_catch_up && has_capacity(it) && !is_reading;
+            let is_due = |it: &mut Sending| it.needs_catch_up && has_capacity(it);
             if !self.sending_to(peer).is_some_and(is_due) {
                 return;
             }
-            let found = self.next_catch_up(peer, storage, now);
+            let reads = self.reads.values().filter(|it| it.0 == peer);
+            let reading = Vec::from_iter(reads.map(|it| it.2));
+            if reading.len() >= CATCH_UP_READS_MAX {
+                return;
+            }
+            let found = self.next_catch_up(peer, &reading, storage, now);
             let Some(Link { sending, .. }) = self.links.get_mut(&peer) else {
                 return;
             };
             let Some((set, next)) = found else {
-                let is_waiting = sending.catch_up_positions().next().is_some();
+                let is_waiting = sending.catch_up_positions(&[]).next().is_some();
                 sending.needs_catch_up = is_waiting;
                 return;
             };
@@ -162,10 +173,7 @@ impl Replicator {
             let token = ReadToken(self.next_read);
             match read_for_catch_up(token, stream, from, storage) {
                 Some(done) => self.send_catch_up(peer, set, stream, done, storage, now),
-                None => {
-                    self.reads.insert(token, (peer, set, stream));
-                    return;
-                }
+                None => _ = self.reads.insert(token, (peer, set, stream)),
             }
         }
     }
@@ -175,16 +183,19 @@ impl Replicator {
     fn next_catch_up(
         &self,
         peer: NodeShard,
+        reading: &[StreamId],
         storage: &ShardStorage<'_>,
         now: Now,
     ) -> Option<(SetId, Option<(StreamId, Offset)>)> {
         let sending = &self.links.get(&peer)?.sending;
-        let is_open = sending.catch_up.is_open();
+        let is_open = sending
+            .catch_up
+            .is_open(reading.len() * catch_up_read_bytes());
         let considered = match is_planted("catch-up stops at a throttled set") {
             true => 1,
             false => usize::MAX,
         };
-        let positions = sending.catch_up_positions().take(considered);
+        let positions = sending.catch_up_positions(reading).take(considered);
         let ready = positions.filter_map(|(set, next)| {
             let Some((stream, from)) = next else {
                 return Some((None, set, None));
@@ -196,7 +207,9 @@ impl Replicator {
             let is_allowed = priority == CatchUpPriority::Awaited
                 || is_open && {
                     let transfer = self.throttle.transfer(&state.set, stream, peer.node);
-                    self.throttle.allows(transfer, now.ticks)
+                    // A read counts against a throttle only once it has ended.
+                    (reading.is_empty() || !transfer.is_throttled())
+                        && self.throttle.allows(transfer, now.ticks)
                 };
             let waits = storage
                 .partitions
@@ -322,7 +335,7 @@ fn read_for_catch_up(
         stream,
         from: from.into(),
         until: damage.unwrap_or(end).into(),
-        bytes_max: ByteCount(Limit::CatchUpReads.scaled_in_tests(512 << 10, 300)),
+        bytes_max: ByteCount(catch_up_read_bytes() as u64),
         first_whole: true,
         entries_max: Limit::CatchUpReads.scaled_in_tests(4_096, 3),
     })

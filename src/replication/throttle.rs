@@ -53,8 +53,9 @@ impl Default for Window {
 }
 
 impl Window {
-    pub fn is_open(&self) -> bool {
-        self.in_flight.iter().map(|it| it.1).sum::<usize>() < self.bytes_max
+    /// Returns whether another read may start beside those that will add `reading_bytes`.
+    pub fn is_open(&self, reading_bytes: usize) -> bool {
+        reading_bytes + self.in_flight.iter().map(|it| it.1).sum::<usize>() < self.bytes_max
     }
 
     /// Returns true if a catch-up makes progress on the link.
@@ -158,6 +159,10 @@ enum FollowerRate {
 }
 
 impl Transfer {
+    pub fn is_throttled(self) -> bool {
+        self.has_leader_rate || self.follower_rate.is_some()
+    }
+
     pub fn is_for_moves(self) -> bool {
         self.follower_rate == Some(FollowerRate::OfMoves)
     }
@@ -305,7 +310,7 @@ mod tests {
                 acknowledged += 1;
                 window.on_acknowledged(acknowledged, now);
             }
-            while window.is_open() {
+            while window.is_open(0) {
                 sent += 1;
                 window.on_sent(sent, bytes as usize, now);
                 busy_until = busy_until.max(now) + Span(bytes * 1_000_000_000 / bytes_per_second);

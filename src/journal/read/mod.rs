@@ -12,6 +12,7 @@ pub mod reads;
 pub mod stretches;
 pub mod windows;
 
+mod ahead;
 mod checked;
 mod damaged;
 mod fetching;

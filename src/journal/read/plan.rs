@@ -84,12 +84,16 @@ pub enum Query {
     Unfold(FoldId),
     /// A request to load the row and the prefix of a stream's entry at this index.
     Peek(StreamId, Index),
+    /// A load of the pages that a later read will need, and whether that one takes stretches.
+    Ahead(ReadRequest, bool),
 }
 
 impl Query {
     pub fn token(&self) -> ReadToken {
         match self {
-            Self::Read(request) | Self::Stretches(request) => request.token,
+            Self::Read(request) | Self::Stretches(request) | Self::Ahead(request, _) => {
+                request.token
+            }
             Self::Search(request, _) => request.token,
             Self::Page(_) | Self::Unfold(_) => CLEANING,
             Self::Peek(..) => PEEK,
@@ -149,7 +153,7 @@ impl<'a> Planner<'a> {
                     self.page(id.segment, id.page)?;
                 }
             }
-            Query::Unfold(_) => {}
+            Query::Unfold(_) | Query::Ahead(..) => {}
             Query::Peek(stream, from) => rows.extend(self.row_at(*stream, *from)?),
         }
         Ok(())

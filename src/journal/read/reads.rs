@@ -43,6 +43,9 @@ const AWAITED_PAGES_BYTES_MIN: u64 = 1 << 20;
 const CACHE_BYTES_PER_LONG_LOAD: u64 = 2 << 20;
 const LONG_LOADS_MAX: u64 = 8;
 
+/// The pages in flight may take 1/8 of the page cache before the read-ahead stops.
+const AHEAD_SHARE: u64 = 8;
+
 /// The most rows for which memory is kept between queries.
 const KEPT_ROWS_MAX: usize = 1_024;
 
@@ -113,6 +116,8 @@ pub struct Reads {
     range_bytes_max: u64,
     /// See `LONG_LOADS_MAX`.
     long_loads_max: usize,
+    /// Pages are read ahead only while fewer bytes of them are in flight.
+    pub(super) ahead_bytes_max: u64,
     /// Disk reads not yet submitted. One that several queries share counts for the first.
     pub(super) queued: Vec<(Purpose, Reader)>,
     pub(super) finished: Vec<ReadDone>,
@@ -158,6 +163,7 @@ impl Reads {
                 .clamp(RANGES_BYTES_MIN, RANGES_BYTES_MAX),
             long_loads_max: (settings.index_cache_bytes.0 / CACHE_BYTES_PER_LONG_LOAD)
                 .min(LONG_LOADS_MAX) as usize,
+            ahead_bytes_max: settings.index_cache_bytes.0 / AHEAD_SHARE,
             queued: Vec::new(),
             finished: Vec::new(),
             cleaning: None,
@@ -170,6 +176,10 @@ impl Reads {
         if let Query::Unfold(id) = query {
             let queries = self.unfold(view, id);
             self.retry(view, queries);
+            return None;
+        }
+        if let Query::Ahead(request, takes_stretches) = query {
+            self.load_ahead(view, request, takes_stretches);
             return None;
         }
         let mut rows = std::mem::take(&mut self.rows);
@@ -214,7 +224,7 @@ impl Reads {
                     _ if token.checks_device() => {
                         return self.fetch_from_device(view, token, rows);
                     }
-                    _ => return self.fetch(view, token, rows, stretches),
+                    _ => return self.fetch_and_read_ahead(view, query, rows, stretches),
                 },
                 Err(PlanError::Lost(lost)) => {
                     self.note_lost(token, lost);
@@ -225,6 +235,7 @@ impl Reads {
                 Err(PlanError::Missing(batch)) => {
                     self.load_pages(view.catalog, batch, token.reader())
                         .push(query);
+                    self.read_index_ahead(view, query, None);
                     return None;
                 }
                 Err(PlanError::Switching) => {
@@ -497,6 +508,9 @@ impl Reads {
             queries
                 .into_iter()
                 .for_each(|query| self.fail(query, error));
+            return;
+        }
+        if let Query::Ahead(..) = query {
             return;
         }
         let token = query.token();
