@@ -218,13 +218,6 @@ impl Journal {
         self.writer.tune(groups_in_flight, writes_durable);
     }
 
-    /// Shares the operations per second and the background I/O of a device among its `shards`,
-    /// which all pass the same number as `device`. Call before the first turn.
-    pub fn share_device(&mut self, device: usize, shards: usize) {
-        self.writer.pacer.shards = shards as u64;
-        self.writer.scheduler.share_device(device);
-    }
-
     /// Lets the shards of the process use what the others leave of `Settings::cache_bytes`. Call
     /// once, directly after `open`.
     pub fn share_cache(&mut self) {

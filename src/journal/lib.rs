@@ -59,6 +59,7 @@ pub mod error;
 pub mod journal;
 
 mod damage;
+mod device;
 mod extents;
 mod inspect;
 mod memory;

@@ -24,6 +24,11 @@ static FLUSH_LIMIT: Metric = Metric::gauge(
     "Small write groups per second to which the journal limits itself, because its disk stalled \
      at a higher rate. 0: no limit.",
 );
+static BUDGET_LIMIT: Metric = Metric::gauge(
+    "thalweg_journal_flush_budget_limit",
+    "Small write groups per second to which the journal limits itself, because its disk would \
+     exceed journal.flushes.per.second.max. 0: no limit.",
+);
 static STALLS: Metric = Metric::counter(
     "thalweg_journal_write_stalls_total",
     "Times that a small write took 3 ms or longer.",
@@ -151,6 +156,11 @@ impl Journal {
         (self.writer.speed).write_time(self.writer.oldest_write(), now)
     }
 
+    /// Returns whether a segment is being sorted.
+    pub fn has_sort_job(&self) -> bool {
+        self.sorter.has_job()
+    }
+
     /// Returns the bytes of the write groups since the journal was opened.
     pub fn written_bytes(&self) -> u64 {
         self.writer.counts().written.0
@@ -187,6 +197,7 @@ impl Journal {
         whole(&GROUPS, counts.groups);
         whole(&FLUSHES, counts.flushes);
         whole(&FLUSH_LIMIT, self.writer.pacer.rate().unwrap_or(0));
+        whole(&BUDGET_LIMIT, self.writer.pacer.budget.rate().unwrap_or(0));
         whole(&STALLS, self.writer.pacer.stalls);
         whole(&FULL, self.is_full().into());
         whole(&ENTRIES, counts.entries);

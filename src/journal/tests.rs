@@ -17,6 +17,7 @@ mod packing;
 mod relaxed;
 mod relocated;
 mod replacing;
+mod replays;
 mod returned;
 mod rewriting;
 mod scans;

@@ -305,6 +305,7 @@ impl Startup<'_> {
             config.journal.reserve_bytes.0 += others * journal.segment_bytes.0;
             config.clock_accepted = manifest.clock_accepted;
             config.has_added_shards = manifest.has_added_shards;
+            config.spreads_connections = true;
             config.loggers = self.loggers.clone();
             config.cluster = self.cluster.clone();
             config.security = security.clone();

@@ -103,14 +103,12 @@ fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfi
     }
     journal.cache_unread_entries();
     journal.enable_write_buffer();
-    journal.share_device(
-        config.device_of(boot.shard),
-        config.shards_beside(boot.shard),
-    );
+    journal.share_device(config.device_of(boot.shard));
     // Otherwise the cleaner would take the sorter's segments until the first tick.
     let broker = InForce::fixed(&config.broker);
     let sorting = crate::config::sort_settings(broker, journal, config.cluster.is_none());
     journal.sort(sorting, boot.now);
+    journal.limit_flushes(crate::config::flush_budget(broker));
     if config.cluster.is_some() {
         // Replication treats a replica that does not flush as stalled.
         journal.flush_every_group();

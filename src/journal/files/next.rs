@@ -465,8 +465,8 @@ impl Files {
     }
 
     /// Records the length of a write group, which decides whether zeroing pays off.
-    pub fn on_group(&mut self, length: ByteCount) {
-        self.zeroing.on_group(length);
+    pub fn on_group(&mut self, length: ByteCount, has_quota: bool) {
+        self.zeroing.on_group(length, has_quota);
     }
 
     /// Returns a zeroing write ahead of the tail, if one is due. The caller must submit it.

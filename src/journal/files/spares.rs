@@ -6,7 +6,7 @@
 //! and position, so it cannot be mistaken for one of the new segment.
 //!
 //! Retention frees segments in bursts, so as many files are kept as segments were started recently.
-//! At least one is kept for twice the time that the last segment took to fill, so a steady writer
+//! At least two are kept for twice the time that the last segment took to fill, so a steady writer
 //! reuses its files however slow it is. The rest are deleted one at a time, with a pause: each
 //! deletion costs a file system commit (and a discard, if so mounted), which delays flushes.
 
@@ -19,6 +19,10 @@ use thalweg_runtime::FileId;
 /// The longest time that a spare is kept for the next segment. A slower writer has a file deleted
 /// and created per segment, which is too rare to matter.
 const AWAITED_MAX: Span = Span::seconds(600);
+
+/// The spares that a steady writer keeps. The sorter frees files at irregular times, so with one
+/// spare, a file would be deleted after one roll and a new one be needed for a later roll.
+const AWAITED_SPARES: usize = 2;
 
 /// A file for the next segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +142,7 @@ impl Spares {
         self.begun.push_back(now);
     }
 
-    /// Keeps one spare for a while longer, because disk space is low or the journal is busy.
+    /// Keeps the last spares for longer, because disk space is low or the journal is busy.
     pub fn keep_one(&mut self, now: Ticks) {
         self.awaited_until = self.awaited_until.max(now + JOURNAL_SPARES_SPAN);
     }
@@ -165,7 +169,7 @@ impl Spares {
         {
             self.begun.pop_front();
         }
-        let min = usize::from(now < self.awaited_until);
+        let min = usize::from(now < self.awaited_until) * kept_max.clamp(1, AWAITED_SPARES);
         let kept = self.begun.len().min(kept_max).max(min);
         let due = kept_max == 0 || now >= self.remove_at;
         if self.removing.is_some() || !due || self.len() <= kept && self.obsolete.is_empty() {
@@ -199,7 +203,7 @@ impl Spares {
         // The last segment start that must expire before there is a surplus file.
         let forgotten = self.begun.len().checked_sub(self.len());
         let forgotten = forgotten.map(|last| self.begun[last] + JOURNAL_SPARES_SPAN);
-        let awaited = (self.len() == 1).then_some(self.awaited_until);
+        let awaited = (self.len() <= AWAITED_SPARES).then_some(self.awaited_until);
         let kept_until = forgotten.max(awaited);
         Some(kept_until.map_or(self.remove_at, |until| until.max(self.remove_at)))
     }
@@ -246,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn spares_are_deleted_one_at_a_time_and_the_last_when_no_segment_is_expected() {
-        let mut spares = spares(3);
+    fn spares_are_deleted_one_at_a_time_and_the_last_two_when_no_segment_is_expected() {
+        let mut spares = spares(4);
         let mut now = START;
 
         assert!(spares.remove(now, usize::MAX).is_some());
@@ -260,15 +264,15 @@ mod tests {
         assert!(spares.remove(now, usize::MAX).is_some());
         spares.removed(now);
         now = now + JOURNAL_REMOVE_WAIT;
-        assert_eq!(spares.remove(now, usize::MAX), None, "one may be needed");
+        assert_eq!(spares.remove(now, usize::MAX), None, "two may be needed");
         assert_eq!(spares.wake_at(), Some(spares.awaited_until()));
         assert!(spares.remove(spares.awaited_until(), usize::MAX).is_some());
     }
 
     #[test]
-    fn a_steady_writer_keeps_its_spare_however_slow_it_is() {
+    fn a_steady_writer_keeps_two_spares_however_slow_it_is() {
         for seconds in [1, 20, 250] {
-            let mut spares = spares(1);
+            let mut spares = spares(2);
             let mut now = START + Span::seconds(seconds);
             for _ in 0..10 {
                 spares.on_roll(now);

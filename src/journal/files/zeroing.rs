@@ -56,6 +56,10 @@ pub struct Zeroing {
     /// added.
     settled: Option<u32>,
     zeroes: Bytes,
+    /// The tail position at the last step.
+    stepped_at: u32,
+    /// Whether the disk has a quota, which a burst of zeroes would use up.
+    has_quota: bool,
 }
 
 /// A write of zeroes.
@@ -77,6 +81,8 @@ impl Zeroing {
             group_bytes: 0,
             settled: None,
             zeroes: Bytes::new(),
+            stepped_at: 0,
+            has_quota: false,
         }
     }
 
@@ -97,7 +103,8 @@ impl Zeroing {
         self.settled = None;
     }
 
-    pub fn on_group(&mut self, length: ByteCount) {
+    pub fn on_group(&mut self, length: ByteCount, has_quota: bool) {
+        self.has_quota = has_quota;
         self.group_bytes = (self.group_bytes * (MEAN_GROUPS - 1) + length.0) / MEAN_GROUPS;
     }
 
@@ -111,6 +118,9 @@ impl Zeroing {
         }
         let (step, gap) = (self.share(STEP_SHARE), self.share(GAP_SHARE));
         if is_writing && step < GROUPS_PER_STEP_MIN * self.group_bytes.max(UNIT as u64) {
+            return None;
+        }
+        if self.has_quota && u64::from(tail.at.abs_diff(self.stepped_at)) < step * 2 / 3 {
             return None;
         }
         let (segment, at) = (self.segment, u64::from(tail.at));
@@ -128,7 +138,7 @@ impl Zeroing {
         let length = step.min(segment - front.at) as usize;
         let begun = *front;
         front.at += length as u64;
-        self.in_flight = Some(begun);
+        (self.in_flight, self.stepped_at) = (Some(begun), tail.at);
         Some(Step {
             file: begun.file,
             at: Position(begun.at),
@@ -246,7 +256,7 @@ mod tests {
     fn zeroing_stops_under_large_groups_and_resumes_under_small_ones() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let mut steps_after = |length| {
-            (0..4 * MEAN_GROUPS).for_each(|_| zeroing.on_group(ByteCount(length)));
+            (0..4 * MEAN_GROUPS).for_each(|_| zeroing.on_group(ByteCount(length), false));
             steps(&mut zeroing, tail(OPEN, 0))
         };
 

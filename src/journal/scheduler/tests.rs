@@ -30,10 +30,13 @@ fn perform(op: &DiskOp) -> DiskDone {
     DiskDone { ticket, result }
 }
 
-/// Returns a scheduler that has just seen a write group, with reads of these lengths queued.
+/// Returns a scheduler that has just seen a slow write group, with reads of these lengths queued.
 fn beside_groups(lengths: &[u64]) -> Scheduler {
     let mut scheduler = Scheduler::new(BlockPool::default());
     scheduler.device.on_group(NOW, ByteCount(0));
+    scheduler
+        .device
+        .on_small_write(Ticks(0), NOW + Span::millis(5));
     for (ticket, length) in (0..).map(Ticket).zip(lengths) {
         scheduler.enqueue(
             NOW,
@@ -69,6 +72,17 @@ fn the_bytes_in_flight_depend_on_the_write_groups() {
         &[8 * STEP; 2],
     );
     check(&[4096; 40], NOW, 0, &[4096; 16]);
+}
+
+#[test]
+fn a_shard_may_use_the_whole_limit_of_the_device_once_no_write_has_been_slow_for_a_while() {
+    let later = NOW + Span::seconds(11);
+    let mut scheduler = beside_groups(&[8 * STEP]);
+    scheduler.device.on_group(later, ByteCount(4096));
+
+    let ops = submitted(&mut scheduler, later, 0);
+
+    assert_eq!(Vec::from_iter(ops.iter().map(range_of)), [(0, 4 * STEP)]);
 }
 
 #[test]
@@ -188,6 +202,9 @@ fn sharing(count: usize) -> Vec<Scheduler> {
     let shard = |_| {
         let mut scheduler = Scheduler::new(pool.clone());
         scheduler.share_device(0);
+        scheduler
+            .device
+            .on_small_write(Ticks(0), NOW + Span::millis(5));
         for ticket in (0..100).map(Ticket) {
             scheduler.enqueue(
                 NOW,

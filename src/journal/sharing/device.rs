@@ -18,6 +18,10 @@ const BUSY_BYTES_MAX: u64 = 4 * BACKGROUND_BYTES_MAX.0;
 /// The limit without recent write groups, which is what 8 GB/s transfer in 2 ms.
 const IDLE_BYTES_MAX: u64 = 16 << 20;
 
+/// After a small write that took this long, a shard has only one step in flight for `SLOW_SPAN`.
+const SLOW_WRITE_MIN: Span = Span::millis(5);
+const SLOW_SPAN: Span = Span::seconds(10);
+
 /// A shard polls after 100 us and 1/32 of its wait so far, so that a slow device costs few turns.
 const POLL_INTERVAL_MIN: Span = Span::micros(100);
 const POLL_SHARE: u64 = 32;
@@ -37,6 +41,8 @@ pub struct DeviceBudget {
     group_bytes: SharedCounter,
     /// The time until which the next write group is likely to come.
     busy_until: SharedCounter,
+    /// The time until which the device counts as slow for producers.
+    slow_until: SharedCounter,
 }
 
 /// The position of an operation in the device's queue.
@@ -60,6 +66,7 @@ impl DeviceBudget {
             completed: counters.get("device.completed", device),
             group_bytes: counters.get("device.group_bytes", device),
             busy_until: counters.get("device.busy_until", device),
+            slow_until: counters.get("device.slow_until", device),
         }
     }
 
@@ -89,16 +96,33 @@ impl DeviceBudget {
         (now.0 as i64) < self.busy_until.get()
     }
 
-    /// Returns the cost that one shard may have in flight.
+    /// Records how long the write of a small group has taken.
+    #[inline]
+    pub fn on_small_write(&self, began: Ticks, now: Ticks) {
+        if now.since(began) >= SLOW_WRITE_MIN {
+            self.slow_until.raise_to((now + SLOW_SPAN).0 as i64);
+        }
+    }
+
+    /// Returns the cost that one shard may have in flight. It may use the whole device's limit,
+    /// unless that has delayed producers lately.
     pub fn shard_limit(&self, now: Ticks) -> u64 {
         if !self.has_producers(now) {
             return IDLE_BYTES_MAX;
         }
-        (self.group_bytes.get() as u64).max(BACKGROUND_BYTES_MAX.0)
+        (self.group_bytes.get() as u64).max(match (now.0 as i64) < self.slow_until.get() {
+            true => BACKGROUND_BYTES_MAX.0,
+            false => BUSY_BYTES_MAX,
+        })
     }
 
     fn limit(&self, now: Ticks) -> i64 {
         self.shard_limit(now).max(BUSY_BYTES_MAX) as i64
+    }
+
+    /// Returns the cost of all operations that have entered the queue so far.
+    pub fn requested_bytes(&self) -> u64 {
+        self.requested.get() as u64
     }
 
     /// Returns whether one more step would start at once.
@@ -125,7 +149,9 @@ impl DeviceBudget {
     /// Returns whether the operation may start. The first may, even if the limit has fallen since.
     pub fn admits(&self, now: Ticks, position: QueuePosition) -> bool {
         let ahead = position.start - self.completed.get();
-        ahead <= 0 || ahead + position.cost <= self.limit(now) || now >= position.since + WAIT_MAX
+        ahead <= 0
+            || ahead + position.cost <= self.limit(now) as i64
+            || now >= position.since + WAIT_MAX
     }
 
     pub fn release(&self, cost: u64) {

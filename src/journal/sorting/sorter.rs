@@ -111,6 +111,10 @@ impl Sorter {
         self.continue_survey(exempt, writer);
     }
 
+    pub fn has_job(&self) -> bool {
+        self.job.is_some()
+    }
+
     /// Returns whether `continue_survey` must be called in every turn.
     #[inline]
     pub fn is_surveying(&self) -> bool {
@@ -246,17 +250,19 @@ impl Sorter {
             return;
         }
         // Padding alone makes the segments of a light load wasteful, so the reason cannot decide.
+        // Full speed stalls a disk with a quota, so only a lack of space justifies that there.
+        let has_quota = writer.pacer.rate().is_some();
         let is_paced = writer.scheduler.device.has_producers(writer.now)
             && job.is_copying()
-            && writer.exceeded_limit().is_none();
-        let pace = self.pace.as_mut().filter(|_| is_paced);
+            && (writer.exceeded_limit().is_none() || has_quota && !writer.is_above_mark());
+        let pace = (self.pace.as_mut()).filter(|it| is_paced && (has_quota || !it.is_overdue));
         self.wake_at = pace.as_ref().and_then(|it| it.wait(writer.now));
         if self.wake_at.is_some() {
             return;
         }
         let next = job.next(writer);
         if let Some(pace) = pace {
-            pace.on_step(writer.now, &next);
+            pace.on_step(writer.now, &next, has_quota);
         }
         self.perform(next, writer, reads, tickets, disk);
     }
@@ -367,7 +373,7 @@ impl Sorter {
         }
         self.job = Job::new(segment, reason, rules, writer);
         if self.job.is_some() {
-            self.pace = Pace::of(&writer.catalog, due.segment, self.due.len());
+            self.pace = Some(Pace::of(&writer.catalog, due.segment, self.due.len()));
             pin(&mut writer.catalog, due.segment);
             // The last job has changed the free space.
             writer.files.survey();

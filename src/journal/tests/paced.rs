@@ -37,12 +37,16 @@ enum Load {
     Open,
     /// A producer that sends this many batches, and waits for all of them.
     Closed(usize),
+    /// 50,000 records a second from 16 producers with one request in flight, whose batches grow
+    /// while they wait. They write to so many shards.
+    Merging(usize),
 }
 
 struct Shard {
     journal: Journal,
     disk: SimDisk,
-    waiting: VecDeque<(Sequence, Ticks)>,
+    /// The group of each staged entry, its time, and its producer.
+    waiting: VecDeque<(Sequence, Ticks, usize)>,
 }
 
 struct Model {
@@ -55,6 +59,8 @@ struct Model {
     /// For each period, the number of operations in the one before it.
     operations: BTreeMap<u64, u64>,
     in_flight: BTreeMap<Ticks, Vec<(usize, DiskDone)>>,
+    /// For each producer of `Load::Merging`, its unsent records and its unacknowledged batches.
+    producers: [(u32, usize); 16],
 }
 
 impl Model {
@@ -65,15 +71,16 @@ impl Model {
             cache_bytes: ByteCount::mib(1),
             ..settings()
         };
+        let pool = BlockPool::default();
         let shard = |_| {
-            let (mut disk, pool) = (SimDisk::new(1, DiskFaults::NONE), BlockPool::default());
+            let (mut disk, pool) = (SimDisk::new(1, DiskFaults::NONE), pool.clone());
             let (directory, replay) = (
                 &mut disk.directory(pool.clone(), None),
                 &mut Caller::default(),
             );
             let journal = Journal::open(settings, directory, pool, Now::default(), replay);
             let mut journal = journal.expect("it opens");
-            journal.share_device(0, shards);
+            journal.share_device(0);
             Shard {
                 journal,
                 disk,
@@ -88,6 +95,7 @@ impl Model {
             next_slot: 0,
             operations: BTreeMap::new(),
             in_flight: BTreeMap::new(),
+            producers: Default::default(),
         };
         model.run(load, Span::seconds(3));
         model
@@ -113,7 +121,10 @@ impl Model {
                     journal, waiting, ..
                 } = &mut self.shards[number];
                 journal.completed(now, done);
-                while let Some((_, at)) = waiting.pop_front_if(|it| it.0 <= journal.flushed()) {
+                while let Some((_, at, producer)) =
+                    waiting.pop_front_if(|it| it.0 <= journal.flushed())
+                {
+                    self.producers[producer].1 -= 1;
                     latencies.push(now.ticks.since(at));
                 }
                 turns.push(number);
@@ -122,17 +133,34 @@ impl Model {
                 Load::Open => usize::from(self.random.one_in(4)),
                 Load::Closed(count) if self.shards.iter().all(|it| it.waiting.is_empty()) => count,
                 Load::Closed(_) => 0,
+                Load::Merging(width) => {
+                    turns.extend(self.send_merged(width));
+                    0
+                }
             };
-            turns.extend((0..batches).map(|_| self.stage()));
+            turns.extend((0..batches).map(|_| self.stage(0, 8, self.shards.len())));
             turns.into_iter().for_each(|number| self.end_turn(number));
         }
         latencies.sort_unstable();
         latencies
     }
 
-    fn stage(&mut self) -> usize {
+    /// Gives a producer two records. It sends two batches once it has four, if it may.
+    fn send_merged(&mut self, width: usize) -> Vec<usize> {
+        let producer = self.random.below(16) as usize;
+        let (unsent, in_flight) = &mut self.producers[producer];
+        *unsent += 2;
+        if *unsent < 4 || *in_flight > 0 {
+            return Vec::new();
+        }
+        let count = std::mem::take(unsent) / 2;
+        (0..2).map(|_| self.stage(producer, count, width)).collect()
+    }
+
+    fn stage(&mut self, producer: usize, count: u32, width: usize) -> usize {
         let stream = StreamId(16 + self.random.below(100));
-        let number = stream.0 as usize % self.shards.len();
+        let number = stream.0 as usize % width;
+        self.producers[producer].1 += 1;
         let Shard {
             journal, waiting, ..
         } = &mut self.shards[number];
@@ -141,7 +169,7 @@ impl Model {
             stream,
             first: journal.range(stream).map_or(Index(0), |(_, end)| end),
             term: Term(1),
-            count: 8,
+            count,
             time_max: 0,
             note: [0; 16],
             head: &[],
@@ -149,7 +177,11 @@ impl Model {
             body_sum: crc32c(&body),
             flush_within: None,
         });
-        waiting.push_back((placed.expect("there is space").group, self.now.ticks));
+        waiting.push_back((
+            placed.expect("there is space").group,
+            self.now.ticks,
+            producer,
+        ));
         number
     }
 
@@ -269,6 +301,68 @@ fn thirty_two_shards_stall_in_few_writes_and_are_paced_only_by_a_limited_device(
             [0; 0],
             "{device:?}"
         );
+    }
+}
+
+#[test]
+fn a_limit_stays_although_producers_send_more_batches_once_the_stalls_have_ended() {
+    for (shards, width) in [(2, 2), (8, 8), (32, 2)] {
+        let load = Load::Merging(width);
+        let mut model = Model::warmed(shards, Device::Budgeted, load);
+
+        let mut latencies = Vec::new();
+        for _ in 0..10 {
+            latencies.extend(model.run(load, Span::millis(500)));
+            assert_eq!(model.limits().len(), width, "{shards} shards");
+        }
+
+        latencies.sort_unstable();
+        let p99 = latencies[latencies.len() * 99 / 100];
+        assert!(p99 <= Span::millis(6), "{shards} shards: {p99:?}");
+    }
+}
+
+#[test]
+fn stalls_beside_background_io_neither_lower_nor_drop_a_limit() {
+    let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
+    let learnt = model.limits();
+
+    model.device = Device::Pausing;
+    for _ in 0..40 {
+        let (now, device) = (
+            model.now.ticks,
+            &model.shards[0].journal.writer.scheduler.device,
+        );
+        device.enqueue(now, 4 << 20);
+        device.release(4 << 20);
+        model.run(Load::Open, Span::millis(100));
+    }
+
+    assert!(learnt.len() == 2 && model.limits() == learnt, "{learnt:?}");
+}
+
+#[test]
+fn a_budget_holds_for_the_shards_that_write_unless_it_slows_their_producers() {
+    let flushes_per_second = |shards, load| {
+        let mut model = Model::warmed(shards, Device::Unlimited, load);
+        (model.shards.iter_mut()).for_each(|it| it.journal.limit_flushes(Some(2_000)));
+        model.run(load, Span::seconds(2));
+        let groups = |model: &Model| -> u64 {
+            let shards = model.shards.iter();
+            shards.map(|it| it.journal.writer.counts().groups).sum()
+        };
+        let before = groups(&model);
+        model.run(load, Span::seconds(2));
+        (groups(&model) - before) / 2
+    };
+
+    for (shards, load) in [(1, Load::Open), (8, Load::Open), (32, Load::Merging(2))] {
+        // A group also ends with each chunk, which is small here.
+        let rate = flushes_per_second(shards, load);
+        assert!((1_700..=2_300).contains(&rate), "{shards} shards: {rate}");
+    }
+    for load in [Load::Closed(1), Load::Closed(4)] {
+        assert!(flushes_per_second(1, load) > 8_000, "{load:?}");
     }
 }
 

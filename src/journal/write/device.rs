@@ -8,7 +8,7 @@ use thalweg_base::{ByteCount, Now, Position, Ticks};
 use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 use super::checkpoint::Round;
-use super::pacer::PACED_BYTES_MAX;
+use super::pacer::{PACED_BYTES_MAX, Totals};
 use super::writer::{Purpose, Writer};
 
 impl Writer {
@@ -51,9 +51,14 @@ impl Writer {
                 began: now.ticks,
                 durable,
             };
-            self.pacer.on_write(now.ticks, self.counts.entries);
+            let totals = || Totals {
+                entries: self.counts.entries,
+                records: self.counts.records,
+                background_bytes: self.scheduler.device.requested_bytes(),
+            };
+            self.pacer.on_write(now.ticks, totals);
             self.scheduler.device.on_group(now.ticks, length);
-            self.files.on_group(length);
+            self.files.on_group(length, self.pacer.rate().is_some());
             let ticket = self.track(purpose, tickets);
             disk.push(DiskOp::Write {
                 ticket,
@@ -93,9 +98,9 @@ impl Writer {
     /// Returns the earliest time for the open group, if the pacer applies to it.
     #[inline]
     pub(super) fn paced_until(&self) -> Option<Ticks> {
-        self.pacer.rate()?;
+        let next_write = self.pacer.next_write()?;
         let is_small = self.has_open_rows() && self.appender.open_bytes() <= PACED_BYTES_MAX;
-        (is_small && !self.closing).then(|| self.pacer.next_write())
+        (is_small && !self.closing).then_some(next_write)
     }
 
     /// Issues one flush per file with unflushed groups, if due. These are relaxed groups and those
@@ -135,7 +140,8 @@ impl Writer {
         let unflushed = self.appender.unflushed_from();
         (self.footers).start_next(&self.catalog, &self.settings, unflushed);
         let has_producers = self.scheduler.device.has_producers(self.now);
-        let encoded = (self.footers).encode(self.now, has_producers, &self.catalog, &self.pool);
+        let disk_state = (has_producers, self.pacer.rate().is_some());
+        let encoded = (self.footers).encode(self.now, disk_state, &self.catalog, &self.pool);
         let Some(writer) = encoded else {
             return;
         };
@@ -270,6 +276,7 @@ impl Writer {
                 self.speed.on_done(length, began, now);
                 if length.as_usize() <= PACED_BYTES_MAX {
                     self.pacer.on_written(began, now);
+                    self.scheduler.device.on_small_write(began, now);
                 }
                 if count == length {
                     self.appender.wrote(sequence);

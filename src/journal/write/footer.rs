@@ -31,7 +31,8 @@ const PAGES_PER_SLICE: u32 = 32;
 /// Beside producers, this many pages are encoded at most once per interval: 0.1 ms of every 0.5.
 const PAGES_PER_PACED_TURN: u32 = 6;
 const PACED_INTERVAL: Span = Span::micros(500);
-/// The producers' turns drive a paced footer. A timer does only if none comes for this long.
+/// The producers' turns drive a paced footer. A timer does only if none comes for this long. It is
+/// also the interval on a disk with a quota, of which a footer would otherwise take 48 MB/s.
 const PACED_WAIT_MAX: Span = Span::millis(2);
 /// A footer is no longer paced once the next segment has 1/4 of the bytes of its own.
 const PACED_FILL_SHARE: u32 = 4;
@@ -96,7 +97,7 @@ impl Footers {
     pub fn encode(
         &mut self,
         now: Ticks,
-        has_producers: bool,
+        (has_producers, has_quota): (bool, bool),
         catalog: &Catalog,
         pool: &BlockPool,
     ) -> Option<&mut FooterWriter> {
@@ -105,7 +106,12 @@ impl Footers {
         let open = catalog.segments.values().next_back()?;
         let may_wait = self.due.is_empty() && open.used < writer.footer.at / PACED_FILL_SHARE;
         let is_paced = has_producers && may_wait && writer.footer.pages() > PAGES_PER_SLICE;
-        if is_paced && self.paused_at.is_some_and(|at| now < at + PACED_INTERVAL) {
+        let interval = if has_quota {
+            PACED_WAIT_MAX
+        } else {
+            PACED_INTERVAL
+        };
+        if is_paced && self.paused_at.is_some_and(|at| now < at + interval) {
             return None;
         }
         let pages = if is_paced {

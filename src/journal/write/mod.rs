@@ -3,7 +3,7 @@
 //! Knows: the open write group, groups in flight, footers of sealed segments, checkpoints, and when
 //! the superblock is written.
 //! Must not know: reads, cleaning, recovery.
-//! May use: `format`, `index`, `files`.
+//! May use: `format`, `index`, `files`, `sharing`.
 //!
 //! Start reading at `Writer::put`, which copies the entry; `device` writes and flushes it.
 //! `Appender::start_write` decides whether a write is durable by itself, and `Unflushed::is_due`

@@ -11,12 +11,16 @@
 //!
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
 //! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
-//! fewer entries get through. That trial holds only for its load, so a limit that starts to delay a
+//! fewer records get through. That trial holds only for its load, so a limit that starts to delay a
 //! very different load is dropped too, and learnt again if the stalls return.
 //!
 //! Stalls that come at random pass any trial, because they also end at random. So a limit is set or
 //! lowered only if its pause is short compared with the stalls of two windows in a row.
+//!
+//! A fast disk never stalls, but every flush wears it. So the device also has a budget of flushes,
+//! whose limit passes the same trial.
 
+use crate::sharing::writers::WriterCount;
 use thalweg_base::{Span, Ticks};
 
 /// Decisions are made at multiples of this time, from what was seen since the last one.
@@ -37,15 +41,17 @@ const LIMIT_PERCENTS: [u64; 3] = [80, 60, 60];
 /// The pause between groups is at most 1/32 of a window's stalled time: 1 ms if the device stalls
 /// for 6 ms in every 100 ms.
 const STALLED_TO_PAUSE: u64 = 32;
-/// `RATE_MIN` and `STALLED_TO_PAUSE` hold for up to this many shards on a device. They shrink in
+/// `RATE_MIN` and `STALLED_TO_PAUSE` hold for up to this many shards that write. They shrink in
 /// proportion for more, whose lowest limits would otherwise add up to more than the device's rate.
 const SHARDS_UNSCALED: u64 = 8;
 
-/// A new limit is dropped if less than this percentage of the entries gets through.
-const ENTRIES_PERCENT_MIN: u64 = 90;
+/// A new limit is dropped if less than this percentage of the records gets through.
+const RECORDS_PERCENT_MIN: u64 = 90;
+/// The same for the budget, whose limit ends no stalls in return.
+const BUDGET_RECORDS_PERCENT_MIN: u64 = 97;
 /// A limit delays the load if the journal reaches this percentage of it.
 const REACHED_PERCENT: u64 = 80;
-/// A load is a different one if its entries are more or fewer by this factor.
+/// A load is a different one if its records are more or fewer by this factor.
 const LOAD_FACTOR_MAX: u64 = 2;
 /// How long a limit stays as it is, and how long none is tried after one was dropped.
 const HOLD: Span = Span::seconds(20);
@@ -54,10 +60,28 @@ const RAISE_PERCENT: u64 = 5;
 /// The limit is lifted when it reaches this multiple of the throttled rate.
 const RAISE_FACTOR_MAX: u64 = 4;
 
+/// Beside this much sorting or reading in a window, stalls say nothing about the groups' rate. A
+/// limit that has passed its trial then only stops its probing.
+const BACKGROUND_BYTES_MIN: u64 = 4 << 20;
+
+/// A limit for the budget ends below this percentage of it. Random arrivals at the limit's rate
+/// fill 63 % of its intervals.
+const BUDGET_PERCENT_MIN: u64 = 55;
+
+/// What a journal has staged since its start, and the background I/O of its whole device.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    pub entries: u64,
+    pub records: u64,
+    pub background_bytes: u64,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
     groups: u64,
     entries: u64,
+    /// The measure of the load. Clients merge batches during stalls, so entries would not do.
+    records: u64,
     stalls: u64,
     /// The time in which at least one write was stalled.
     stalled: Span,
@@ -67,22 +91,33 @@ struct Window {
 struct Limit {
     /// Groups per second.
     rate: u64,
+    /// `rate` before any probing has raised it.
+    learnt: u64,
     /// The last throttled window.
     throttled: Window,
     /// Throttled windows in a row. The limit is on trial while this is not zero.
     in_a_row: usize,
 }
 
+/// A shard's part in the device's budget of flushes.
+#[derive(Debug, Default)]
+pub struct Budget {
+    /// The groups per second of all shards.
+    pub device_rate: Option<u64>,
+    limit: Option<Limit>,
+    holds_until: Ticks,
+}
+
 #[derive(Debug, Default)]
 pub struct Pacer {
-    /// The number of shards that write to the device, or 0 if it is unknown.
-    pub shards: u64,
+    pub writers: WriterCount,
+    pub budget: Budget,
     limit: Option<Limit>,
     holds_until: Ticks,
     window: Window,
     window_ends: Ticks,
-    /// The journal's count of entries when the window began.
-    entries_before: u64,
+    /// The journal's counts when the window began.
+    totals_before: Totals,
     /// The stalled time of the previous window.
     stalled_before: Span,
     stall_ended: Ticks,
@@ -123,32 +158,81 @@ impl Window {
 impl Limit {
     /// Returns whether the limit has delayed a load that is unlike the one it was tried with.
     fn delays_another_load(self, window: Window) -> bool {
-        let tried = self.throttled.entries;
+        let tried = self.throttled.records;
         let similar = tried / LOAD_FACTOR_MAX..=tried * LOAD_FACTOR_MAX;
-        100 * window.rate() >= REACHED_PERCENT * self.rate && !similar.contains(&window.entries)
+        100 * window.rate() >= REACHED_PERCENT * self.rate && !similar.contains(&window.records)
+    }
+
+    /// Returns whether the limit is on trial, and has let too few records through.
+    fn has_slowed(self, window: Window, percent_min: u64) -> bool {
+        // Random arrivals vary by the square root of their number.
+        let records = window.records + 3 * window.records / window.entries.isqrt().max(1);
+        self.in_a_row > 0 && 100 * records < percent_min * self.throttled.records
+    }
+}
+
+impl Budget {
+    /// Returns the shard's limit in groups per second, if it would exceed its share without one.
+    pub fn rate(&self) -> Option<u64> {
+        self.limit.map(|limit| limit.rate)
+    }
+
+    /// `writers` is the device's number of groups over that of its busiest shard.
+    fn end_window(&mut self, window: Window, writers: f64, now: Ticks) {
+        let Some(rate) = self
+            .device_rate
+            .map(|it| ((it as f64 / writers) as u64).max(1))
+        else {
+            return self.limit = None;
+        };
+        self.limit = match self.limit {
+            Some(limit) if limit.has_slowed(window, BUDGET_RECORDS_PERCENT_MIN) => {
+                self.holds_until = now + HOLD;
+                None
+            }
+            Some(_) if 100 * window.rate() < BUDGET_PERCENT_MIN * rate => None,
+            Some(limit) if limit.delays_another_load(window) => None,
+            Some(limit) => Some(Limit {
+                rate,
+                in_a_row: 0,
+                ..limit
+            }),
+            None => (window.rate() > rate && now >= self.holds_until).then_some(Limit {
+                rate,
+                learnt: rate,
+                throttled: window,
+                in_a_row: 1,
+            }),
+        };
     }
 }
 
 impl Pacer {
-    /// Returns the limit in groups per second, if there is one.
+    /// Returns the limit in groups per second, if stalls have caused one.
     pub fn rate(&self) -> Option<u64> {
         self.limit.map(|limit| limit.rate)
     }
 
     /// Returns the earliest time for the next small group, which is in the past after a pause.
-    pub fn next_write(&self) -> Ticks {
-        self.next_write
+    #[inline]
+    pub fn next_write(&self) -> Option<Ticks> {
+        (self.limit.is_some() || self.budget.limit.is_some()).then_some(self.next_write)
     }
 
-    /// Records the start of a group write. `entries` is the journal's total of staged entries.
+    /// Records the start of a group write.
     #[inline]
-    pub fn on_write(&mut self, now: Ticks, entries: u64) {
+    pub fn on_write(&mut self, now: Ticks, totals: impl FnOnce() -> Totals) {
         if now >= self.window_ends {
-            self.end_window(now, entries);
+            self.end_window(now, totals());
         }
         self.window.groups += 1;
         if let Some(limit) = self.limit {
             self.next_write = now + Span(Span::seconds(1).0 / limit.rate);
+        }
+        if let Some(limit) = self.budget.limit {
+            // All shards have the same intervals, so a request for several of them waits once.
+            let next = (now.0 + 1).next_multiple_of(Span::seconds(1).0 / limit.rate);
+            self.next_write = self.next_write.max(Ticks(next));
         }
     }
 
@@ -165,20 +249,31 @@ impl Pacer {
     }
 
     #[cold]
-    fn end_window(&mut self, now: Ticks, entries: u64) {
+    fn end_window(&mut self, now: Ticks, totals: Totals) {
         let mut window = std::mem::take(&mut self.window);
-        window.entries = entries - std::mem::replace(&mut self.entries_before, entries);
+        let before = std::mem::replace(&mut self.totals_before, totals);
+        window.entries = totals.entries - before.entries;
+        window.records = totals.records - before.records;
+        let is_recent = now < self.window_ends + WINDOW;
+        let writers = (self.writers).note(now.0 / WINDOW.0, window.groups * u64::from(is_recent));
+        self.budget.end_window(window, writers, now);
         self.window_ends = Ticks((now.0 + 1).next_multiple_of(WINDOW.0));
         let stalled_before = std::mem::replace(&mut self.stalled_before, window.stalled);
-        let shards = self.shards.max(SHARDS_UNSCALED);
+        let shards = (writers.ceil() as u64).max(SHARDS_UNSCALED);
         let is_held = now < self.holds_until;
         let in_a_row = self.limit.map_or(0, |limit| limit.in_a_row);
-        let has_slowed = self.limit.is_some_and(|limit| {
-            // Random arrivals vary by the square root of their number.
-            let entries = window.entries + 3 * window.entries.isqrt();
-            in_a_row > 0 && 100 * entries < ENTRIES_PERCENT_MIN * limit.throttled.entries
-        });
-        if has_slowed || window.is_throttled(shards) && in_a_row == LIMIT_PERCENTS.len() {
+        let has_slowed = self
+            .limit
+            .is_some_and(|it| it.has_slowed(window, RECORDS_PERCENT_MIN));
+        let is_shared = totals.background_bytes - before.background_bytes >= BACKGROUND_BYTES_MIN;
+        if let Some(limit) = &mut self.limit
+            && is_shared
+            && in_a_row == 0
+            && window.stalls >= STALLS_MIN
+        {
+            limit.rate = limit.learnt;
+            self.holds_until = now + HOLD;
+        } else if has_slowed || window.is_throttled(shards) && in_a_row == LIMIT_PERCENTS.len() {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
             (self.limit, self.holds_until) = (None, now);
@@ -188,6 +283,7 @@ impl Pacer {
             self.holds_until = now + HOLD;
             self.limit = Some(Limit {
                 rate,
+                learnt: rate,
                 throttled: window,
                 in_a_row: in_a_row + 1,
             });

@@ -52,6 +52,7 @@ pub struct Counts {
     pub groups: u64,
     pub flushes: u64,
     pub entries: u64,
+    pub records: u64,
     pub staged: ByteCount,
     pub written: ByteCount,
     pub zeroed: ByteCount,
@@ -231,6 +232,11 @@ impl Writer {
         self.make_space(row, need)?;
         let at = self.appender.put(row, head, body, flush_within);
         self.counts.entries += 1;
+        self.counts.records += u64::from(if row.kind == Kind::Entry {
+            row.count
+        } else {
+            0
+        });
         self.counts.staged.0 += u64::from(row.length);
         let tail = self.appender.tail();
         self.catalog.add_row(tail.segment, row, at);

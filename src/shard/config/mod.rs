@@ -51,6 +51,8 @@ pub struct ShardConfig {
     pub shards: Vec<ShardId>,
     /// Whether shards were ever added, so that existing replicas are spread over them.
     pub has_added_shards: bool,
+    /// Whether a new connection moves to the shard with the fewest. Scripted tests choose theirs.
+    pub spreads_connections: bool,
     /// The absolute data directory of each shard, for DescribeLogDirs.
     pub log_dirs: Vec<String>,
     /// A number for each shard, which is the same for those on one file system.
@@ -181,6 +183,7 @@ impl ShardConfig {
             file_systems: (0..shards.len() as u64).collect(),
             shards,
             has_added_shards: false,
+            spreads_connections: false,
             addresses,
             layout: Layout::Node,
             journal,
@@ -296,6 +299,11 @@ pub(super) fn sort_settings(
             && (is_registered || journal.has_format_of_sorting()),
         delay: Span::millis(number("journal.sort.delay.ms")),
     }
+}
+
+/// Returns the small write groups per second that the shards of a data directory may have.
+pub(super) fn flush_budget(broker: InForce<'_>) -> Option<u64> {
+    (broker.number("journal.flushes.per.second.max")).map(i64::unsigned_abs)
 }
 
 /// Builds the transaction coordinator's settings.
