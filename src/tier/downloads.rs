@@ -22,8 +22,9 @@ use thalweg_runtime::store::{StoreError, StoreOp, StoreOutput};
 /// The read-ahead doubles from the first of these to the second, as long as its reader waits.
 const WINDOW_BYTES_MIN: usize = 1 << 20;
 const WINDOW_BYTES_MAX: usize = 32 << 20;
-/// A full window is read in this many parallel requests.
-const REQUESTS_PER_WINDOW: usize = 8;
+/// A window is read in at least two requests of up to this size. Each request has a price and costs
+/// the store and the client CPU time, whatever its size.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// No read-ahead starts while this many reads are in flight, so that others need not wait.
 const READ_AHEAD_IN_FLIGHT_MAX: usize = 48;
 /// The offsets that readers wait for. Further readers are woken at the next tick.
@@ -249,7 +250,7 @@ impl Tiering {
         };
         let growth = 1 + usize::from(std::mem::take(&mut block.is_awaited));
         let window = (block.window.max(WINDOW_BYTES_MIN / 2) * growth).min(window_max);
-        let request_bytes = (window / REQUESTS_PER_WINDOW).max(WINDOW_BYTES_MIN.min(window / 2));
+        let request_bytes = REQUEST_BYTES_MAX.min(window / 2);
         let mut ahead = 0;
         while ahead < window && self.may_read_ahead(now) {
             if place.index >= place.span_end() {

@@ -42,6 +42,7 @@ mod abandon;
 mod builder;
 mod deletion;
 mod moves;
+mod pace;
 mod retention;
 mod tombstones;
 mod uploads;

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 
 use super::builder::ObjectBuilder;
 use super::load::awaits_note;
+use super::pace::BuildPace;
 use super::retention::local_bytes_in;
 use super::tiering::{Context, RemotePartition, Tiering, state_of};
 use super::uploads::Uploads;
-use thalweg_base::{ByteCount, Span, is_planted};
+use thalweg_base::{ByteCount, Span, Ticks, is_planted};
 use thalweg_journal::{Journal, JournalError, ReadDone, ReadRequest, Slice, StreamId, TIER_READ};
 use thalweg_log::{Leadership, LogError, Offset, TopicConfig};
 
@@ -27,6 +28,7 @@ pub(super) struct Moves {
     /// The partitions that may have an object to build.
     queue: VecDeque<Leadership>,
     reading: Option<Reading>,
+    pace: BuildPace,
     pub uploads: Uploads,
 }
 
@@ -60,6 +62,8 @@ impl Moves {
     }
 
     pub fn on_journal_read(&mut self, done: ReadDone) {
+        let slices = done.result.iter().flatten();
+        self.pace.on_read(slices.map(|it| it.payload.len()).sum());
         let reading = self.reading.as_mut().expect("it awaits the read");
         (reading.is_in_flight, reading.result) = (false, Some(done.result));
     }
@@ -97,7 +101,7 @@ impl Tiering {
         if self.moves.reading.is_none() {
             self.begin_object(context);
         }
-        self.read_journal(context.journal);
+        self.read_journal(context.journal, context.now);
         self.start_uploads(context.now);
     }
 
@@ -150,12 +154,16 @@ impl Tiering {
         }
     }
 
-    fn read_journal(&mut self, journal: &mut Journal) {
+    fn read_journal(&mut self, journal: &mut Journal, now: Ticks) {
         let is_free = !self.comparisons.is_reading_journal();
         let reading = self.moves.reading.as_mut();
         let Some(reading) = reading.filter(|it| is_free && !it.is_in_flight) else {
             return;
         };
+        let written = journal.has_producers(now).then(|| journal.written_bytes());
+        if let Some(at) = self.moves.pace.wait(written, now) {
+            return self.store.wake_by(at);
+        }
         reading.is_in_flight = true;
         let done = journal.read(ReadRequest {
             token: TIER_READ,
