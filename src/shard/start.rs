@@ -273,6 +273,7 @@ impl Shard {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
             self.lifecycle.has_started = true;
+            self.clients.counts.on_started(self.id);
             self.metadata.confirmed_at = self.turn.now.ticks;
             self.accept_damage();
             self.broadcast_cleanup_pause();

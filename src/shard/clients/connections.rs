@@ -246,8 +246,14 @@ impl Connections {
             return;
         };
         let whole = connection.inbound.has_whole_frame();
+        let wait_max = connection
+            .quota
+            .map_or(HANDSHAKE_WAIT, |_| self.check_interval());
         self.insert(id, connection.migrated(now));
-        timers.set(now + self.check_interval(), Timer::Connection(id));
+        timers.set(
+            now + self.check_interval().min(wait_max),
+            Timer::Connection(id),
+        );
         if whole {
             self.make_runnable(id);
         }

@@ -20,7 +20,7 @@ pub struct RoutingCounts {
     pub local: u64,
     /// Requests with at least one partition of another shard.
     pub forwarded: u64,
-    /// Connections that migrated here from other shards.
+    /// Connections that steering has moved here from other shards.
     pub migrated: u64,
 }
 
@@ -95,6 +95,7 @@ impl Clients {
             return release_quota(connection.quota, turn);
         };
         thalweg_base::debug!(peer = %connection.peer, to = %target, "the connection moves");
+        connection.counted = self.counts.count(target);
         let migrating = Box::new(MigratingConnection { connection, socket });
         turn.send(target, Message::Migrate(migrating));
     }
@@ -108,15 +109,21 @@ impl Clients {
 
     /// Completes a migration after the driver has attached the socket.
     pub fn attached(&mut self, id: ConnectionId, turn: &mut Turn) {
-        self.routing.migrated += 1;
         let now = turn.now.ticks;
         self.connections.attached(id, now, &mut turn.timers);
+        let is_new = self
+            .connections
+            .get(id)
+            .is_some_and(|it| it.quota.is_none());
+        self.routing.migrated += u64::from(!is_new);
         let listener = self.connections.get(id).map(|it| it.listener);
         if self.is_stopping {
             self.connections.close(id, now);
         } else if listener.is_some_and(|it| self.listeners.addresses.listener(it).is_none()) {
             // The listener was closed during the migration.
             self.connections.listener_closed(id, now, &mut turn.timers);
+        } else if is_new {
+            self.request_admission(id, turn);
         }
     }
 }

@@ -21,6 +21,7 @@ mod login_memory;
 mod open_connection;
 mod rate_limiter;
 mod receive;
+mod spreading;
 mod stages;
 
 use std::collections::BTreeSet;
@@ -44,6 +45,7 @@ use listeners::Listeners;
 use login_memory::LoginMemory;
 use migration::RoutingCounts;
 use quotas::{ConnectionQuotas, QuotaConfig};
+use spreading::ConnectionCounts;
 
 /// The client connections of a shard, with their quotas and back-pressure state.
 pub struct Clients {
@@ -51,6 +53,7 @@ pub struct Clients {
     /// The connection counts of all shards. Used only on shard 0.
     pub quotas: ConnectionQuotas,
     pub routing: RoutingCounts,
+    pub counts: ConnectionCounts,
     pub listeners: Listeners,
     security: Arc<SecurityConfig>,
     /// The connections that have not completed their login, oldest first.
@@ -82,6 +85,7 @@ impl Clients {
             connections: Connections::new(config),
             quotas,
             routing: RoutingCounts::default(),
+            counts: ConnectionCounts::new(config, pool.counters()),
             listeners: Listeners::new(config.addresses.clone()),
             security: config.security.clone(),
             unauthenticated: BTreeSet::new(),
@@ -109,13 +113,27 @@ impl Clients {
         let addresses = &self.listeners.addresses;
         self.connections
             .accepted(id, peer, local, addresses, now, timers);
-        if let Some(connection) = self.connections.get_mut(id)
+        let Some(connection) = self.connections.get_mut(id).filter(|it| !it.draining) else {
+            return;
+        };
+        let target = self.counts.emptiest(turn.shard_id);
+        connection.counted = self.counts.count(target);
+        if target == turn.shard_id {
+            self.request_admission(id, turn);
+        } else {
+            connection.migrate_to = Some(target);
+        }
+    }
+
+    /// Asks for the quota of a new connection, and begins its login.
+    fn request_admission(&mut self, id: ConnectionId, turn: &mut Turn) {
+        if let Some(connection) = self.connections.get(id)
             && !connection.draining
         {
             let listener = connection.listener;
             let security = self.security_of(listener);
             let key = QuotaKey {
-                ip: peer.ip().to_canonical(),
+                ip: connection.host(),
                 listener,
                 is_tls: security.as_ref().is_some_and(|it| it.tls.is_some()),
             };

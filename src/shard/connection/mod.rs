@@ -79,6 +79,7 @@ pub struct Connection {
     pub steering: Steering,
     /// The shard to migrate to once the connection is idle. No requests are read until then.
     pub migrate_to: Option<ShardId>,
+    pub counted: Option<CountedConnection>,
     /// Whether the driver is detaching the socket.
     pub detaching: bool,
     /// Produce requests in flight that get no reply (acks=0).
@@ -105,6 +106,23 @@ pub struct Connection {
     opened: Ticks,
     /// The time of the last send or receive, or `None` before the first complete request.
     last_active: Option<Ticks>,
+}
+
+/// A connection's part in its shard's count, which other shards read.
+#[derive(Debug)]
+pub struct CountedConnection(thalweg_runtime::SharedCounter);
+
+impl CountedConnection {
+    pub fn new(count: thalweg_runtime::SharedCounter) -> Self {
+        count.add(1);
+        Self(count)
+    }
+}
+
+impl Drop for CountedConnection {
+    fn drop(&mut self) {
+        self.0.add(-1);
+    }
 }
 
 /// The IP address and listener against whose quotas a connection counts.
@@ -209,6 +227,7 @@ impl Connection {
             library: None,
             steering: Steering::default(),
             migrate_to: None,
+            counted: None,
             detaching: false,
             unacknowledged: 0,
             produce_version: None,
@@ -240,7 +259,10 @@ impl Connection {
     /// Resets the per-shard state after a migration. The new shard has reserved `held` bytes.
     pub fn migrated(mut self, now: Ticks) -> Self {
         assert!(self.is_idle(), "it migrated with replies outstanding");
-        self.steering.migrated(now);
+        // A new connection has not been steered yet.
+        if self.quota.is_some() {
+            self.steering.migrated(now);
+        }
         // The versions of the cache are per shard.
         self.access.cache = None;
         self.migrate_to = None;

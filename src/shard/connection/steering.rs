@@ -1,6 +1,6 @@
 //! Decides which shard should serve a connection, by the partitions that its requests name.
 //!
-//! The kernel gives a connection to any core (SO_REUSEPORT). It migrates only if over 90 % of its
+//! A new connection is on the shard with the fewest. It migrates again only if over 90 % of its
 //! recent requests belong to one other shard, as those of a client with a single partition or of a
 //! coordinator's connection do. It migrates at most once in `STEERING_WAIT`, because a migration
 //! costs both cores more than a message over the mesh.
