@@ -19,7 +19,7 @@ pub use warm_up::WarmUp;
 
 use crate::affinity::{check_available, pin};
 use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
-use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg};
+use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg, Volume};
 use crate::external::ExternalBroker;
 use crate::java::parse_program;
 use crate::kills::KillPlan;
@@ -102,6 +102,10 @@ pub struct BrokerArguments {
     nodes: u16,
     #[command(flatten)]
     kills: KillPlan,
+    /// Hold the disk of each started broker to 3,000 operations and 125 MB a second, as a default
+    /// cloud volume does; needs root, and adds no latency
+    #[arg(long, requires = "data_dir")]
+    cloud_volume: bool,
     /// Leave Thalweg out and compare the other brokers with each other
     #[arg(long)]
     pub without_thalweg: bool,
@@ -174,12 +178,22 @@ impl BrokerArguments {
             let checked = cpus.as_deref().map_or(Ok(()), check_available);
             checked.map_err(|error| format!("--{flag}-cpus: {error}"))?;
         }
+        if let Some(directory) = self.data_dir.as_ref().filter(|_| self.cloud_volume) {
+            let existing = directory.ancestors().find(|it| it.exists());
+            Volume::create(existing.unwrap_or(Path::new(".")), "check")?;
+        }
         let connector = &self.security.read()?.connector;
         for spec in self.specs()? {
             match spec {
                 BrokerSpec::Running(running) if self.kills.throttle_node.is_some() => {
                     return Err(format!(
                         "--throttle-node cannot throttle {}, which loadgen does not start",
+                        running.name
+                    ));
+                }
+                BrokerSpec::Running(running) if self.cloud_volume => {
+                    return Err(format!(
+                        "--cloud-volume cannot limit {}, which loadgen does not start",
                         running.name
                     ));
                 }
@@ -360,6 +374,7 @@ impl BrokerArguments {
             kills: KillPlan::default(),
             next_victim: 0,
             is_wiped: false,
+            has_volume: false,
         })
     }
 
@@ -394,7 +409,7 @@ impl BrokerArguments {
         })?;
         let mut target = Target {
             is_wiped,
-            ..Target::new(name, data, true, nodes, client, self.kills)
+            ..self.on_volume(Target::new(name, data, true, nodes, client, self.kills))?
         };
         if target.is_wiped {
             target.clean_up(0)?;
@@ -422,8 +437,18 @@ impl BrokerArguments {
         })?;
         Ok(Target {
             version: Some(self.kafka_version.clone()),
-            ..Target::new(name, data, false, nodes, client, self.kills)
+            ..self.on_volume(Target::new(name, data, false, nodes, client, self.kills))?
         })
+    }
+
+    /// Applies `--cloud-volume` to a started broker. The machine's limits then do not hold for it.
+    fn on_volume(&self, mut target: Target) -> Result<Target, String> {
+        let directory = self.data_dir.as_ref().filter(|_| self.cloud_volume);
+        if let Some((nodes, directory)) = target.started.as_mut().zip(directory) {
+            nodes.use_volumes(directory)?;
+            (target.has_volume, target.is_measured) = (true, false);
+        }
+        Ok(target)
     }
 }
 

@@ -13,6 +13,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use thalweg_runtime::probe::free_ports;
 
+use super::Volume;
 use crate::affinity::{cpus_of, pin};
 
 /// A broker that we started. Dropping it kills it.
@@ -29,6 +30,7 @@ pub struct Broker {
     command: Command,
     cpus: Option<Vec<usize>>,
     child: Child,
+    volume: Option<Volume>,
 }
 
 impl Broker {
@@ -54,6 +56,7 @@ impl Broker {
             command,
             cpus: cpus_of(0),
             child,
+            volume: None,
         })
     }
 
@@ -74,7 +77,13 @@ impl Broker {
         let _pinned = pin(self.cpus.as_deref())?;
         let child = self.command.spawn();
         self.child = child.map_err(|error| format!("{}: {error}", self.name))?;
-        Ok(())
+        (self.volume.iter()).try_for_each(|it| it.add(self.child.id()))
+    }
+
+    /// Limits the disk of `directory` for this broker, also after a restart.
+    pub fn use_volume(&mut self, directory: &Path) -> Result<(), String> {
+        let name = self.address.port().to_string();
+        (self.volume.insert(Volume::create(directory, &name)?)).add(self.child.id())
     }
 
     pub fn pid(&self) -> u32 {

@@ -11,6 +11,7 @@ mod membership;
 mod nodes;
 mod ready;
 mod thalweg;
+mod volume;
 
 pub use child::{Broker, child_command};
 pub use jars::{KAFKA_VERSION, kafka_jars, tool_jars};
@@ -21,3 +22,4 @@ pub use ready::wait_until_ready;
 pub use thalweg::Thalweg;
 #[cfg(feature = "pull-the-plug")]
 pub use thalweg::sibling_binary;
+pub use volume::{VOLUME_NOTE, Volume};

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use thalweg_client::Connector;
@@ -68,6 +69,11 @@ impl Nodes {
         self.all.iter_mut().for_each(Broker::terminate);
         self.restart()?;
         self.await_ready(connector)
+    }
+
+    /// Gives each node a cloud volume's quota on the disk of `directory`.
+    pub fn use_volumes(&mut self, directory: &Path) -> Result<(), String> {
+        (self.all.iter_mut()).try_for_each(|it| it.use_volume(directory))
     }
 
     pub fn count(&self) -> usize {

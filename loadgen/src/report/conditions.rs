@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use thalweg_base::ByteCount;
 
 use super::Report;
+use crate::brokers::VOLUME_NOTE;
 use crate::observer::Samples;
 use crate::steady_state::SteadyState;
 use crate::targets::{Saturation, WarmUp};
@@ -38,6 +39,9 @@ pub struct Conditions {
     /// How one node was throttled on purpose.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub throttled_node: Option<DutyCycle>,
+    /// Whether the broker's disk had the quota of a cloud volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cloud_volume: bool,
 }
 
 impl Conditions {
@@ -89,10 +93,12 @@ impl Conditions {
 }
 
 impl Report {
-    /// Returns what every figure of a local cluster must be read with.
+    /// Returns what every figure of local brokers must be read with.
     pub fn cluster_note(&self) -> Option<String> {
         let throttled = self.conditions.throttled_node.map(DutyCycle::note);
-        let notes = Vec::from_iter(self.shared_cores.clone().into_iter().chain(throttled));
+        let volume = self.conditions.cloud_volume.then(|| VOLUME_NOTE.to_owned());
+        let notes = [self.shared_cores.clone(), throttled, volume];
+        let notes = Vec::from_iter(notes.into_iter().flatten());
         (!notes.is_empty()).then(|| notes.join("; "))
     }
 

@@ -51,6 +51,8 @@ pub struct Target {
     pub(super) next_victim: usize,
     /// Whether the broker is stopped between runs, and begins each on an empty data directory.
     pub(super) is_wiped: bool,
+    /// Whether its disk has the quota of a cloud volume.
+    pub(super) has_volume: bool,
 }
 
 impl Target {
@@ -83,6 +85,7 @@ impl Target {
             kills,
             next_victim: 0,
             is_wiped: false,
+            has_volume: false,
         }
     }
 
@@ -189,6 +192,7 @@ impl Target {
         let measured = self.prepare().and_then(|is_idle| {
             let (mut report, outcome) = self.apply_load(name, settings, kills)?;
             report.disk_was_busy = !is_idle;
+            report.conditions.cloud_volume = self.has_volume;
             Ok((report, outcome))
         });
         let stored_bytes = measured.as_ref().ok().and_then(|(_, outcome)| {
