@@ -62,6 +62,12 @@ static STORED: Metric = Metric::gauge(
      is some seconds old.",
 )
 .by(&["topic"]);
+static BUSY: Metric = Metric::gauge(
+    "thalweg_topic_owners_busy",
+    "1: the shards that the topic lies on are busy while others have time, so a higher shard.count \
+     would help.",
+)
+.by(&["topic"]);
 
 /// The topics of this node.
 #[derive(Debug)]
@@ -70,6 +76,8 @@ pub(super) struct Topics {
     labels: Labels<Arc<str>>,
     /// The traffic of topics while they had no series of their own.
     overflow: TopicCounts,
+    /// The topics whose owners were busy in the last second.
+    pub busy: Vec<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +101,7 @@ impl Default for Topics {
             topics: BTreeMap::new(),
             labels: Labels::new(TOPIC_SERIES_MAX),
             overflow: TopicCounts::default(),
+            busy: Vec::new(),
         }
     }
 }
@@ -122,6 +131,12 @@ impl Topics {
     /// Returns `None` if no shard reports the topic.
     pub fn stored_bytes(&self, name: &str) -> Option<u64> {
         self.topics.get(name).map(Topic::stored_bytes)
+    }
+
+    /// Returns the shards that have records of the topic.
+    pub fn owners(&self, name: &str) -> Vec<ShardId> {
+        let shards = self.topics.get(name).into_iter().flat_map(|it| &it.shards);
+        Vec::from_iter(shards.filter(|(_, it)| it.1 > 0).map(|(shard, _)| *shard))
     }
 
     pub fn remote_size(&self, name: &str) -> Option<RemoteSize> {
@@ -162,5 +177,9 @@ impl Topics {
             add_samples(out, metric, &rows, |(counts, _)| Some(value(counts)));
         }
         add_samples(out, &STORED, &rows, |(_, bytes)| Some(*bytes));
+        let names = rows.iter().map(|(name, _)| *name);
+        let is_busy = |name: [Option<&str>; 1]| self.busy.iter().any(|it| name == [Some(&**it)]);
+        let busy = Vec::from_iter(names.map(|name| (name, is_busy(name))));
+        add_samples(out, &BUSY, &busy, |is_busy| Some(u64::from(*is_busy)));
     }
 }

@@ -94,6 +94,7 @@ impl Changes {
                 rates,
                 stored_bytes,
                 remote: topics.remote_size(name),
+                has_busy_owners: false,
             });
             changes.push((Key::Topic(name.clone()), row.map(Row::Topic)));
             is_active

@@ -53,6 +53,7 @@ impl NodeState {
         let mut remote = row.remote.map(|_| RemoteSize::default());
         if !self.is_silent() {
             sum.rates += row.rates;
+            sum.has_busy_owners |= row.has_busy_owners;
             remote = row.remote;
         }
         sum.remote = RemoteSize::sum(sum.remote, remote);

@@ -59,6 +59,7 @@ pub(super) fn topics(
             "replication_factor": shape.replication_factor,
             "is_internal": shape.is_internal,
             "stored_bytes": row.stored_bytes,
+            "has_busy_owners": row.has_busy_owners,
             "is_tiered": row.remote.is_some(),
             "remote_bytes": remote_bytes(shape, row),
             "recent": recent(model, &Subject::Topic(shape.name.clone())),

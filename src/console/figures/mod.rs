@@ -4,6 +4,7 @@
 //! a summary with the other nodes. A scrape or a list reads memory only. All but this file is free
 //! of I/O and clocks.
 
+mod busy_owners;
 pub(crate) mod changes;
 mod cluster;
 mod history;

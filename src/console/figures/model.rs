@@ -3,14 +3,16 @@
 use thalweg_base::stages::TimedApi;
 use thalweg_base::{NodeId, Reading, ShardId, Ticks, WallMs};
 
+use super::busy_owners::{self, ActiveTopic};
 use super::cluster::Cluster;
 use super::history::{History, Subject};
 use super::latency;
 use super::meter::Seconds;
 use super::node::{NodeFigures, NodeSampler};
-use super::rows::{Key, Lag, Row, TopicRow};
+use super::rows::{Change, Key, Lag, Row, TopicRow};
 use super::summary::{Outbox, Summary};
 use crate::collector::Collector;
+use crate::topics::Topics;
 
 /// How many seconds of history are filled in after the process was paused.
 const MISSED_SECONDS_MAX: u64 = 600;
@@ -94,7 +96,7 @@ impl Model {
         sample: &Sample,
         seconds: Seconds,
     ) -> Summary {
-        let changes = from.changes.take(seconds, &from.topics, &from.groups);
+        let mut changes = from.changes.take(seconds, &from.topics, &from.groups);
         let mut topics = TopicRow {
             stored_bytes: from.topics.all_stored_bytes(),
             ..TopicRow::default()
@@ -111,12 +113,34 @@ impl Model {
             denials: from.denials.iter().cloned().collect(),
             ..(self.sampler).sample(&sample.shards, &from.stages, sample.ticks)
         };
+        mark_busy_owners(&mut changes, &node, &mut from.topics);
         Summary {
             incarnation: self.incarnation,
             node,
             changes,
             ends_pass: false,
         }
+    }
+}
+
+/// Marks the topics that need more shards, in their rows and in the metrics.
+fn mark_busy_owners(changes: &mut [Change], node: &NodeFigures, topics: &mut Topics) {
+    let mut rows = Vec::from_iter(changes.iter_mut().filter_map(|(key, row)| {
+        let weight = row.as_ref()?.weight();
+        match (key, row) {
+            (Key::Topic(name), Some(Row::Topic(row))) if weight > 0 => Some((name, row, weight)),
+            _ => None,
+        }
+    }));
+    let active = rows.iter().map(|(name, _, weight)| ActiveTopic {
+        owners: topics.owners(name),
+        bytes_per_second: *weight,
+    });
+    let found = busy_owners::find(&Vec::from_iter(active), &node.shards);
+    topics.busy.clear();
+    for ((name, row, _), is_busy) in rows.iter_mut().zip(found) {
+        row.has_busy_owners = is_busy;
+        topics.busy.extend(is_busy.then(|| name.clone()));
     }
 }
 

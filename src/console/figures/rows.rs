@@ -93,6 +93,9 @@ pub(super) struct TopicRow {
     pub stored_bytes: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote: Option<RemoteSize>,
+    /// See `busy_owners`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_busy_owners: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -71,6 +71,7 @@ interface TopicRow extends Rates {
   replication_factor: number;
   is_internal: boolean;
   stored_bytes: Figure;
+  has_busy_owners: boolean;
   is_tiered: boolean;
   remote_bytes: Figure;
   recent: Figure[];

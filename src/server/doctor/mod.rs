@@ -16,6 +16,7 @@ pub mod certificates;
 mod clocks;
 pub mod config;
 pub mod journals;
+mod load;
 pub mod machine;
 pub mod pacing;
 mod peer_lists;

@@ -1,32 +1,40 @@
 //! Reports the flush rate limit that a running broker has detected, from its metrics.
 
 use std::io::{self, Read};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
 
 use super::finding::Finding;
+use super::load;
 use crate::security::http::agent;
 
 const LIMIT: &str = "thalweg_journal_flush_rate_limit";
 const STALLS: &str = "thalweg_journal_write_stalls_total";
-/// With more shards on a throttled disk, each has to wait long between its flushes.
+pub(super) const BUDGET_LIMIT: &str = "thalweg_journal_flush_budget_limit";
+/// With more writing shards on a throttled disk, each has to wait long between its flushes.
 const PACED_SHARDS_MAX: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
-/// Checks whether the broker with metrics at `address` is pacing its flushes and is sorting, and
-/// what fills its disks.
+/// Checks whether the broker with metrics at `address` is pacing its flushes and is sorting, what
+/// fills its disks, and what its load costs.
 ///
 /// # Errors
 /// `address` is not of the form HOST:PORT.
 pub fn check(address: &str) -> Result<Vec<Finding>, Failure> {
-    let evaluated = scrape(&HostPort::parse(address, "--metrics")?).and_then(|metrics| {
+    let at = HostPort::parse(address, "--metrics")?;
+    let evaluated = scrape(&at).and_then(|metrics| {
         let missing = || io::Error::other(format!("it does not report {LIMIT}"));
         let mut findings = vec![evaluate(&metrics).ok_or_else(missing)?];
         findings.push(super::journals::check_running(&metrics));
         findings.extend(super::sorting::check_running(&metrics));
+        let began = Instant::now();
+        std::thread::sleep(load::SAMPLE_TIME);
+        let later = scrape(&at)?;
+        findings.extend(load::check_writes(&metrics, &later, began.elapsed()));
+        findings.extend(load::check_busy_topics(&metrics, &later));
         Ok(findings)
     });
     Ok(evaluated.unwrap_or_else(|error| {
@@ -73,6 +81,12 @@ fn evaluate(metrics: &str) -> Option<Finding> {
     let stalls = sum(metrics, STALLS)?;
     let limits = per_shard(metrics, LIMIT);
     let paced = limits.iter().filter(|limit| **limit > 0).count();
+    if let Some(budget) = sum(metrics, BUDGET_LIMIT).filter(|it| *it > 0 && paced == 0) {
+        return Some(finding(format!(
+            "paced to {budget} flushes a second by journal.flushes.per.second.max; write stalls so \
+             far: {stalls}"
+        )));
+    }
     if paced == 0 {
         return Some(finding(format!("not paced; write stalls so far: {stalls}")));
     }
@@ -81,8 +95,8 @@ fn evaluate(metrics: &str) -> Option<Finding> {
          a higher rate; write stalls so far: {stalls}"
     );
     let fix = "thalweg serve --data-dir DIR    # on a disk with more operations per second";
-    let fewer = "thalweg serve --shards 4        # in a new directory: fewer shards flush less";
-    let fewer = (limits.len() > PACED_SHARDS_MAX).then_some(fewer);
+    let fewer = "thalweg config set --topic TOPIC shard.count=2    # fewer shards flush less";
+    let fewer = (paced > PACED_SHARDS_MAX).then_some(fewer);
     Some(finding(found).advice([fix].into_iter().chain(fewer)))
 }
 

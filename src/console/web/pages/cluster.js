@@ -54,7 +54,7 @@ export function health(cluster) {
   return cluster.moves.total > 0 ? badge("Balancing") : badge("Healthy", "good");
 }
 
-/** Shows the findings of `cluster status`, and any moves. @param {Cluster} cluster */
+/** Shows the findings and any moves. @param {Cluster} cluster */
 export function findings(cluster) {
   const prose = (/** @type {string} */ text) =>
     text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
@@ -100,7 +100,7 @@ function map(nodes) {
   const links = places.flatMap((from, index) =>
     places.slice(index + 1).map((to, skipped) => {
       const { text, tone } = linkState(from.node, to.node);
-      // The links between opposite nodes all cross in the centre, where labels would overlap.
+      // Opposite links cross in the centre, where labels would overlap.
       const share = skipped > 0 && 2 * (skipped + 1) === nodes.length ? 0.33 : 0.5;
       const at = { x: from.x + (to.x - from.x) * share, y: from.y + (to.y - from.y) * share + 4 };
       const hasLabel = tone !== "good" || nodes.length <= LABELLED_NODES_MAX;
@@ -116,7 +116,7 @@ function map(nodes) {
   return h("svg.map", { ...frame, role: "img", "aria-label": label }, links, places.map(mapBox));
 }
 
-/** Replaces the map in a narrow window, where its text is too small. @param {MapNode[]} nodes */
+/** Replaces the map in a narrow window. @param {MapNode[]} nodes */
 function mapList(nodes) {
   /** @param {string} label @param {string[]} state */
   const row = (label, [text, tone]) => h("div.peer", {}, label, badge(text, tone));

@@ -40,7 +40,11 @@ export const TOPIC_COLUMNS = {
   name: {
     label: "Topic",
     sort: "name",
-    cell: (it) => [link("topics", it.name), it.is_internal && badge("Internal")],
+    cell: (it) => [
+      link("topics", it.name),
+      it.is_internal && badge("Internal"),
+      it.has_busy_owners && badge("Shards busy", "warn"),
+    ],
   },
   partitions: numberColumn("Partitions", "partitions", exact),
   replicas: numberColumn("Replicas", "replication_factor", exact, "optional"),
