@@ -167,6 +167,15 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .not_in_kafka()
         .at_least(1 << 20)
         .doc("Memory of each shard for the indexes of sealed segments."),
+    key("journal.flushes.per.second.max", Int, "8000")
+        .not_in_kafka()
+        .bounds(Between(100, 10_000_000))
+        .dynamic()
+        .doc(
+            "The small flushes a second of one data directory, above which records wait for fuller \
+             ones. 2000 suits cloud volumes and consumer SSDs. It is lifted for producers that \
+             would slow down, such as those that wait for each response.",
+        ),
     key("journal.pack.enable", Boolean, "true")
         .not_in_kafka()
         .without_effect()

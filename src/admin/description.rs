@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use thalweg_log::{ConfigKey, ConfigKind, MIRROR_STATE, Overrides, TOPIC_CONFIGS};
+use thalweg_log::{ConfigKey, ConfigKind, MIRROR_STATE, Overrides, SHARD_COUNT, TOPIC_CONFIGS};
 
 use super::broker_key::{BrokerKey, Update};
 use super::in_force::{InForce, UNIT_SYNONYMS};
@@ -97,6 +97,8 @@ pub fn describe_topic<'a>(
     let keys = keys.filter(move |key| wanted.is_none_or(|names| names.contains(&key.name)));
     keys.filter_map(move |key| match key.name {
         MIRROR_STATE => mirror_state(key, set, wanted.is_some()),
+        // Tools that compare or copy all configs of a topic expect Kafka's.
+        SHARD_COUNT if wanted.is_none() && !set.contains_key(key.name) => None,
         _ => Some(topic_key(key, set, broker)),
     })
 }
@@ -291,7 +293,11 @@ mod tests {
         let all = describe_topic(&none, broker, None).count();
         let few = describe_topic(&none, broker, Some(&["retention.ms", "no.such"])).count();
 
-        assert_eq!((all, few), (TOPIC_CONFIGS.len() - 1, 1), "no mirror.state");
+        assert_eq!(
+            (all, few),
+            (TOPIC_CONFIGS.len() - 2, 1),
+            "no mirror.state or shard.count"
+        );
         assert_eq!(
             describe_broker(broker, None).count(),
             BrokerKey::all().count() - THROTTLES.len()

@@ -75,6 +75,8 @@ limits! {
     Refusals,
     /// The damaged ranges that a shard keeps track of.
     DamagedRanges,
+    /// The partitions for which a topic gets one more shard.
+    PartitionsPerShard,
 }
 
 const _: () = assert!(Limit::ALL.len() <= u32::BITS as usize);

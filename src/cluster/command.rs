@@ -329,9 +329,9 @@ pub enum BrokerScope {
 /// The policy that assigns new partitions to shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
-    /// Round-robin over all shards, starting with the one that has the fewest partitions.
+    /// Round-robin over the least loaded shards, as many as the topic is wide.
     Spread,
-    /// Round-robin over the given shards only, starting with the least loaded.
+    /// The same among the given shards.
     Among(Vec<ShardId>),
     /// Round-robin over the given shards, in the given order.
     Listed(Vec<ShardId>),

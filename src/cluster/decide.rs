@@ -1,5 +1,6 @@
 //! Validates commands, and computes the resulting metadata changes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -12,6 +13,7 @@ use super::name::{BadTopicName, check_topic_name};
 use super::reassignment::moved;
 use super::replicas::MIN_ISR_KEY;
 use super::topic::{INTERNAL_TOPICS, Run, Topic};
+use super::width::Width;
 use thalweg_access::{AccessCommand, AccessRefusal};
 use thalweg_base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
@@ -319,12 +321,14 @@ impl Metadata {
         let configs = self.with_mirror_state(name, None, with_internal_policy(name, configs))?;
         let configs = &self.with_tiering(name, None, configs)?;
         let config = TopicConfig::from_overrides(configs)?;
+        self.check_shard_count(configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
+        let width = Width::of_new(name, &config, partitions);
         let topic = Topic {
             name: name.into(),
             id,
             overrides: configs.clone(),
-            runs: vec![self.new_run(0, partitions, placement, is_relaxed)?],
+            runs: vec![self.new_run(0..partitions, placement, &width, is_relaxed)?],
             config: Arc::new(config),
         };
         Ok(topic.changed(TopicChange::Created))
@@ -339,7 +343,12 @@ impl Metadata {
         let mut topic = Topic::clone(self.require_topic(id)?);
         let from = topic.partition_count();
         let is_relaxed = self.is_topic_relaxed(&topic);
-        let run = self.new_run(from, total, placement, is_relaxed)?;
+        let run = self.new_run(
+            from..total,
+            placement,
+            &Width::of(&topic, total),
+            is_relaxed,
+        )?;
         let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
         if sets.any(|set| set.kind != topic.with_min_isr(&set.kind, set.nodes.len())) {
             return Err(Refusal::Outdated);
@@ -364,6 +373,7 @@ impl Metadata {
             return Err(Refusal::Unchanged);
         }
         let mut config = TopicConfig::from_overrides(configs)?;
+        self.check_shard_count(configs)?;
         config.ended_pause = ended_pause;
         let configured = configs.get(MIN_ISR_KEY);
         let minimum = configured.and_then(|configured| configured.trim().parse().ok());
@@ -419,14 +429,15 @@ impl Metadata {
         self.topic_by_id(id).ok_or(Refusal::UnknownTopic)
     }
 
-    /// Assigns the new partitions `first .. total` of a topic to shards and replica sets.
+    /// Assigns the new `partitions` of a topic to shards and replica sets.
     fn new_run(
         &self,
-        first: u32,
-        total: u32,
+        partitions: Range<u32>,
         placement: &Placement,
+        width: &Width,
         is_relaxed: bool,
     ) -> Result<Run, Refusal> {
+        let (first, total) = (partitions.start, partitions.end);
         let (min, max) = (first + 1, PARTITIONS_PER_TOPIC_MAX);
         if total < min || total > max {
             let found = total;
@@ -441,12 +452,12 @@ impl Metadata {
             Placement::Replicated { replicas, kind } => {
                 // A proposer with older metadata may have prepared the other sets. The controller
                 // then moves the topic.
-                let sets = |is_relaxed| self.sets_for(count, replicas, kind, is_relaxed);
+                let sets = |is_relaxed| self.sets_for(count, replicas, width, kind, is_relaxed);
                 let sets = sets(is_relaxed).or_else(|why| sets(!is_relaxed).or(Err(why)))?;
                 sets.iter().map(|set| (set.shard, set.id)).unzip()
             }
             Placement::Spread | Placement::Among(_) | Placement::Listed(_) => {
-                (self.shards_for(count, placement)?, Vec::new())
+                (self.shards_for(count, placement, width)?, Vec::new())
             }
         };
         Ok(Run {
@@ -459,7 +470,12 @@ impl Metadata {
     }
 
     /// Returns the shards to which `count` new partitions are assigned round-robin.
-    fn shards_for(&self, count: u32, placement: &Placement) -> Result<Vec<ShardId>, Refusal> {
+    fn shards_for(
+        &self,
+        count: u32,
+        placement: &Placement,
+        width: &Width,
+    ) -> Result<Vec<ShardId>, Refusal> {
         // In a cluster, a partition without a replica set is on the founding node.
         let founder = self.founder.filter(|_| !self.members.facts.is_empty());
         let nodes = self.nodes.iter();
@@ -482,6 +498,10 @@ impl Metadata {
         if shards.extract_if(.., is_lost).count() > 0 && shards.is_empty() {
             let why = "the only disk of the topic was lost: see 'thalweg cluster elect'";
             return Err(Refusal::NotPossible { why: why.into() });
+        }
+        if !matches!(placement, Placement::Listed(_)) {
+            let chosen = width.choose(shards.clone(), 1);
+            shards.retain(|shard| chosen.contains(shard));
         }
         shards.truncate(count as usize);
         if shards.is_empty() {

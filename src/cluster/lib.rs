@@ -15,7 +15,7 @@
 //! to the same state.
 //!
 //! `balance` moves replicas until the nodes are evenly loaded, and `shard_moves` until the shards
-//! of one node are.
+//! of one node are. `width` limits the shards of a topic.
 //!
 //! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 
@@ -77,6 +77,7 @@ mod streams;
 mod test_world;
 mod tiers;
 mod weighted_layout;
+mod width;
 
 pub use change::{Change, ChangeKind, TopicChange};
 pub use command::{BrokerScope, Command, Placement};

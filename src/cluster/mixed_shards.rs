@@ -21,6 +21,7 @@ use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
+use super::width::Width;
 use thalweg_base::{NodeId, ShardId, is_planted};
 
 /// The partitions by which a shard may be fuller than another, for the sake of a direct link.
@@ -77,12 +78,19 @@ pub(super) struct ShardChooser<'a> {
     metadata: &'a Metadata,
     /// The partitions on each shard of the nodes that were needed so far.
     loads: BTreeMap<NodeId, Vec<u32>>,
+    topic: &'a Topic,
+    /// The topic's shards on the same nodes.
+    widths: BTreeMap<NodeId, Width>,
 }
 
 impl<'a> ShardChooser<'a> {
-    pub fn new(metadata: &'a Metadata) -> Self {
-        let loads = BTreeMap::new();
-        Self { metadata, loads }
+    pub fn new(metadata: &'a Metadata, topic: &'a Topic) -> Self {
+        Self {
+            metadata,
+            loads: BTreeMap::new(),
+            topic,
+            widths: BTreeMap::new(),
+        }
     }
 
     /// Returns the replicas of one partition that moves from `before` to `nodes`. An existing
@@ -101,14 +109,26 @@ impl<'a> ShardChooser<'a> {
     }
 
     /// Chooses the shard of a new replica: that of another replica on a node of the same size,
-    /// unless it is much fuller than the emptiest. So cores that were added later fill up too.
+    /// unless the topic may use all shards and that one is much fuller than the emptiest. So cores
+    /// that were added later fill up too.
     fn take_shard(&mut self, node: NodeId, others: &[NodeShard]) -> ShardId {
         let metadata = self.metadata;
         let loads = (self.loads.entry(node)).or_insert_with(|| metadata.shard_loads(node));
-        let Some(emptiest) = (0..loads.len()).min_by_key(|shard| loads[*shard]) else {
+        let width = self.widths.entry(node);
+        let width = width.or_insert_with(|| metadata.width_on(node, self.topic));
+        let mut shards = Vec::from_iter((0..loads.len() as u16).map(ShardId));
+        shards.sort_by_key(|it| loads[usize::from(it.0)]);
+        let allowed = width
+            .choose(shards, 1)
+            .into_iter()
+            .map(|it| usize::from(it.0));
+        let Some(emptiest) = allowed.min_by_key(|shard| (loads[*shard], *shard)) else {
             return ShardId::ZERO;
         };
-        let load_max = loads[emptiest] * 3 / 2 + IMBALANCE_TOLERATED;
+        let load_max = match width.wanted < loads.len() {
+            true => u32::MAX,
+            false => loads[emptiest] * 3 / 2 + IMBALANCE_TOLERATED,
+        };
         let alike = others
             .iter()
             .filter(|it| metadata.shard_count(it.node) == loads.len());
@@ -116,6 +136,7 @@ impl<'a> ShardChooser<'a> {
         let shard = alike.find(|shard| loads.get(*shard).is_some_and(|load| *load < load_max));
         let shard = shard.unwrap_or(emptiest);
         loads[shard] += 1;
+        width.used.insert(ShardId(shard as u16));
         ShardId(shard as u16)
     }
 }

@@ -14,6 +14,7 @@ use super::metadata::Metadata;
 use super::mixed_shards::NodeShard;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::weighted_layout::weighted_layout;
+use super::width::Width;
 use thalweg_base::{NodeId, ShardId};
 
 /// The replicas of a set, the preferred leader first.
@@ -122,6 +123,7 @@ impl Metadata {
         &self,
         count: u32,
         replicas: &Replicas,
+        width: &Width,
         kind: &SetKind,
         is_relaxed: bool,
     ) -> Result<Vec<Arc<ReplicaSet>>, Refusal> {
@@ -136,22 +138,21 @@ impl Metadata {
         let sets: Vec<&Arc<ReplicaSet>> = sets.collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
-                let mut sets = self.usable(sets, *factor);
-                let can_avoid_demoted =
-                    |set: &&Arc<ReplicaSet>| set.nodes.iter().any(|it| !self.is_demoted(*it));
-                if sets.iter().any(can_avoid_demoted) {
-                    sets.retain(can_avoid_demoted);
-                }
-                let turns = self.round_robin(sets, led);
+                let turns = self.turns(self.usable(sets, *factor), width, led);
                 Some(turns.into_iter().take(count as usize).cloned().collect())
             }
             Replicas::Listed(lists) => {
                 let mut taken = BTreeMap::<SetId, u32>::new();
+                let mut by_load = sets.clone();
+                by_load.sort_by_key(|set| (self.load(set.shard), set.shard));
+                let is_within = self.within_width(&by_load, width);
                 let choose = |nodes: &Vec<NodeId>| {
                     let fit = sets
                         .iter()
                         .filter(|it| it.nodes == *nodes && it.leader.is_some());
-                    let best = fit.min_by_key(|set| (taken.get(&set.id).copied(), led(set)))?;
+                    let best = fit.min_by_key(|set| {
+                        (!is_within(set), taken.get(&set.id).copied(), led(set))
+                    })?;
                     *taken.entry(best.id).or_default() += 1;
                     Some(Arc::clone(best))
                 };
@@ -169,6 +170,61 @@ impl Metadata {
             }
             _ => SETS_MISSING,
         })
+    }
+
+    /// Orders the usable `sets` for the partitions of a topic, without those beyond its width and
+    /// those with only demoted nodes. `led` counts the partitions of a set's preferred leader.
+    fn turns<'a>(
+        &self,
+        mut sets: Vec<&'a Arc<ReplicaSet>>,
+        width: &Width,
+        led: impl Fn(&ReplicaSet) -> u32,
+    ) -> Vec<&'a Arc<ReplicaSet>> {
+        let avoids_demoted =
+            |set: &&Arc<ReplicaSet>| set.nodes.iter().any(|it| !self.is_demoted(*it));
+        if sets.iter().any(avoids_demoted) {
+            sets.retain(avoids_demoted);
+        }
+        let turns = self.round_robin(sets.clone(), &led);
+        let is_within = self.within_width(&turns, width);
+        if turns.iter().all(|it| is_within(it)) {
+            return turns;
+        }
+        sets.retain(|it| is_within(it));
+        let mut by_node = BTreeMap::<NodeId, u32>::new();
+        for set in self.sets() {
+            *by_node.entry(set.nodes[0]).or_default() += self.set_load(set.id);
+        }
+        // On shards that are still empty, the same nodes would otherwise get every remainder.
+        self.round_robin(sets, |it| (led(it), it.shard, by_node[&it.nodes[0]]))
+    }
+
+    /// Returns a test for the sets on the shards that a topic of this `width` gets: those of the
+    /// first `sets`. They are the same on all nodes that have them, so that the links are direct.
+    fn within_width(
+        &self,
+        sets: &[&Arc<ReplicaSet>],
+        width: &Width,
+    ) -> impl Fn(&ReplicaSet) -> bool + use<> {
+        let mut seen = BTreeSet::new();
+        let order = Vec::from_iter(sets.iter().map(|it| it.shard).filter(|it| seen.insert(*it)));
+        let leaders = BTreeSet::from_iter(sets.iter().map(|it| (it.nodes[0], it.shard)));
+        let nodes = BTreeSet::from_iter(leaders.iter().map(|it| it.0));
+        let smallest = nodes
+            .iter()
+            .map(|it| self.shard_count(*it))
+            .min()
+            .unwrap_or(0);
+        let chosen = BTreeMap::from_iter(nodes.iter().map(|node| {
+            let led = order.iter().filter(|it| leaders.contains(&(*node, **it)));
+            let scale = self.shard_count(*node) / smallest.max(1);
+            (*node, width.choose(led.copied().collect(), scale))
+        }));
+        move |set| {
+            chosen
+                .get(&set.nodes[0])
+                .is_some_and(|it| it.contains(&set.shard))
+        }
     }
 
     /// Keeps the sets that can take partitions of this factor now, one per assignment. Sets outside
@@ -205,10 +261,10 @@ impl Metadata {
     /// Orders sets in rounds. Each round has one set of every preferred leader, beginning with the
     /// leader that has the fewest partitions, and with its emptiest set. Equally full sets keep the
     /// order of the layout, whose rounds spread the followers evenly; their ids do not.
-    fn round_robin<'a>(
+    fn round_robin<'a, K: Ord>(
         &self,
         mut sets: Vec<&'a Arc<ReplicaSet>>,
-        led: impl Fn(&ReplicaSet) -> u32,
+        led: impl Fn(&ReplicaSet) -> K,
     ) -> Vec<&'a Arc<ReplicaSet>> {
         let leader = |set: &ReplicaSet| (set.shard, set.nodes[0]);
         sets.sort_by_key(|set| (led(set), leader(set), self.set_load(set.id)));

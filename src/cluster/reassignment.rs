@@ -59,7 +59,7 @@ impl Metadata {
         let mut sets: Vec<ReplicaSet> = Vec::new();
         let mut locations = Vec::new();
         let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
-        let mut shards = ShardChooser::new(self);
+        let mut shards = ShardChooser::new(self, topic);
         for (partition, nodes) in lists {
             let mut location = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
             let before = self.effective_set(location).ok_or(Refusal::Outdated)?;

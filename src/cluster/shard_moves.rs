@@ -9,7 +9,8 @@
 //! has conditions that never hold again after they have ceased to, and the node checks them in its
 //! own metadata.
 
-use std::collections::BTreeMap;
+mod plan;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,8 @@ use super::mixed_shards::NodeShard;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId};
-use thalweg_journal::StreamId;
+
+pub use plan::{Relocation, ShardPlan, ShardPlanLimits};
 
 /// Replicas of one topic and one replica set that move to another shard of their node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,128 +47,7 @@ pub struct ShardSwitch {
     process: Option<u64>,
 }
 
-/// The next step towards an even number of replicas on a node's shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShardPlan {
-    Even,
-    /// The shards are uneven, but no replica that would help can move now.
-    Blocked,
-    Move(ShardMove),
-}
-
-/// What limits a plan.
-pub struct ShardPlanLimits<'a> {
-    pub is_excluded: &'a dyn Fn(&Topic) -> bool,
-    /// Whether a partition counts, but must stay for now.
-    pub is_deferred: &'a dyn Fn(StreamId) -> bool,
-    pub partitions_max: usize,
-}
-
-/// Replicas that are spread together: their topic, and their preferred leader.
-type Class = (Uuid, NodeId);
-
-/// The replicas on each shard of a node.
-#[derive(Default)]
-struct Census {
-    totals: Vec<u32>,
-    topics: BTreeMap<Uuid, Vec<u32>>,
-    classes: BTreeMap<Class, Vec<u32>>,
-    /// The partitions that may move now, by class, shard and replica set.
-    movable: BTreeMap<(Class, usize, Option<SetId>), Vec<u32>>,
-}
-
 impl Metadata {
-    /// Returns the next move that spreads a node's replicas over its shards. Internal topics stay.
-    /// Every move brings two shards closer together, so the moves end.
-    pub fn plan_shard_move(&self, node: NodeId, limits: &ShardPlanLimits<'_>) -> ShardPlan {
-        let census = self.take_census(node, limits);
-        let totals = &census.totals;
-        let (Some(&min), Some(&max)) = (totals.iter().min(), totals.iter().max()) else {
-            return ShardPlan::Even;
-        };
-        let tolerance = (mean_of(totals) / 20).max(1);
-        if max - min <= tolerance {
-            return ShardPlan::Even;
-        }
-        let is_online = |to: &usize| !self.is_storage_offline(node, ShardId(*to as u16));
-        let mut best = None;
-        for (&(class, from, set), partitions) in &census.movable {
-            let (of_topic, alike) = (&census.topics[&class.0], &census.classes[&class]);
-            let emptiest = (0..totals.len()).filter(is_online);
-            let emptiest = emptiest.min_by_key(|to| (totals[*to], of_topic[*to], alike[*to]));
-            let direct = self.shards_on_equal_nodes(node, set).filter(is_online);
-            let targets = direct.map(|to| (to, true));
-            for (to, is_direct) in targets.chain(emptiest.map(|to| (to, false))) {
-                let difference = totals[from].saturating_sub(totals[to]);
-                let surplus = |counts: &[u32]| i64::from(counts[from]) - i64::from(counts[to]);
-                let rank = (is_direct, difference, surplus(of_topic), surplus(alike));
-                if difference > tolerance && best.as_ref().is_none_or(|(best, _)| rank > *best) {
-                    let share = mean_of(alike).saturating_sub(alike[to]).max(1);
-                    let count = if is_direct { u32::MAX } else { share };
-                    let count = (count.min(difference / 2) as usize).min(limits.partitions_max);
-                    let what = ShardMove {
-                        node,
-                        topic: class.0,
-                        partitions: partitions.iter().copied().take(count).collect(),
-                        from: ShardId(from as u16),
-                        to: ShardId(to as u16),
-                    };
-                    best = Some((rank, what));
-                }
-            }
-        }
-        best.map_or(ShardPlan::Blocked, |(_, what)| ShardPlan::Move(what))
-    }
-
-    fn take_census(&self, node: NodeId, limits: &ShardPlanLimits<'_>) -> Census {
-        let shards = self.shard_count(node);
-        let mut census = Census {
-            totals: vec![0; shards],
-            ..Census::default()
-        };
-        let topics = self.topics();
-        for topic in topics.filter(|it| !it.is_internal() && !(limits.is_excluded)(it)) {
-            for location in topic.partitions().filter(|it| self.holds(node, *it)) {
-                let set = location.set.and_then(|set| self.set(set));
-                let class = (topic.id, set.map_or(node, |set| set.nodes[0]));
-                let shard = usize::from(self.shard_on(node, location).0);
-                if shard >= shards {
-                    continue;
-                }
-                census.totals[shard] += 1;
-                let empty = || vec![0; shards];
-                census.topics.entry(topic.id).or_insert_with(empty)[shard] += 1;
-                census.classes.entry(class).or_insert_with(empty)[shard] += 1;
-                let is_whole = set.is_none_or(|set| set.has_full_isr());
-                if is_whole
-                    && self.is_settled(node, location)
-                    && !(limits.is_deferred)(location.stream)
-                {
-                    let key = (class, shard, location.set);
-                    census
-                        .movable
-                        .entry(key)
-                        .or_default()
-                        .push(location.partition);
-                }
-            }
-        }
-        census
-    }
-
-    /// Returns the shards of a set's replicas on other nodes of the same size. A replica on one of
-    /// them has a direct link, so nodes that grow one after the other make the same moves.
-    fn shards_on_equal_nodes(
-        &self,
-        node: NodeId,
-        set: Option<SetId>,
-    ) -> impl Iterator<Item = usize> {
-        let (set, shards) = (set.and_then(|set| self.set(set)), self.shard_count(node));
-        let replicas = set.into_iter().flat_map(|set| set.replicas());
-        let equal = replicas.filter(move |it| self.shard_count(it.node) == shards);
-        (equal.map(|it| usize::from(it.shard.0))).filter(move |shard| *shard < shards)
-    }
-
     /// Returns true if the node's replica is in sync, and the partition is not being reassigned.
     fn is_settled(&self, node: NodeId, location: PartitionLocation) -> bool {
         match location.set {
@@ -263,11 +144,6 @@ fn with_shard(mut set: ReplicaSet, node: NodeId, shard: ShardId) -> ReplicaSet {
     };
     set.set_shards(&Vec::from_iter(set.replicas().map(moved)));
     set
-}
-
-/// Returns the mean, rounded up.
-fn mean_of(counts: &[u32]) -> u32 {
-    counts.iter().sum::<u32>().div_ceil(counts.len() as u32)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::config_table::{ConfigKey, RECORD_BYTES_MAX, is_true, items};
+use super::config_table::{ConfigKey, RECORD_BYTES_MAX, SHARD_COUNT, is_true, items};
 use super::tier_config::{TIER_ID, TierConfig, TierId};
 use thalweg_base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
 use thalweg_base::{Quoted, Span, WallMs};
@@ -72,6 +72,8 @@ pub struct TopicConfig {
     /// `mirror.state`: who may append.
     pub mirror: MirrorState,
     pub tier: TierConfig,
+    /// `shard.count`, or `None` if the number of partitions decides.
+    pub shard_count: Option<u16>,
 }
 
 /// The reason that a configuration is rejected (INVALID_CONFIG).
@@ -128,6 +130,7 @@ impl Default for TopicConfig {
             zstd_level: 3,
             mirror: MirrorState::None,
             tier: TierConfig::default(),
+            shard_count: None,
         }
     }
 }
@@ -221,6 +224,7 @@ impl TopicConfig {
             "max.compaction.lag.ms" => self.max_compaction_lag_ms = number,
             "segment.ms" => self.segment_ms = number,
             "segment.bytes" => self.segment_bytes = number as u64,
+            SHARD_COUNT => self.shard_count = Some(number as u16).filter(|it| *it > 0),
             "compression.validation.enable" => self.checks_compressed = is_true(value),
             "compression.type" => self.compression = stored_codec(value),
             "compression.gzip.level" => self.gzip_level = number as i32,

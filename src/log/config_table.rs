@@ -1,6 +1,6 @@
 //! Every topic config of Apache Kafka 4.4, with the names, types, defaults and ranges of its
 //! `LogConfig` and `TopicConfig`. The differences: `flush.messages` defaults to 1, and
-//! `compression.validation.enable` and `mirror.state` are specific to Thalweg.
+//! `compression.validation.enable`, `mirror.state` and `shard.count` are specific to Thalweg.
 
 use std::fmt;
 
@@ -204,6 +204,9 @@ const INT_MAX: i64 = i32::MAX as i64;
 pub const RECORD_BYTES_MAX: i64 = INT_MAX - 8;
 /// The value that Kafka uses for an unset Long config.
 pub const LONG_MAX: &str = "9223372036854775807";
+
+/// The key of a topic's width.
+pub const SHARD_COUNT: &str = "shard.count";
 
 /// All topic configs, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigKey] = &[
@@ -445,6 +448,12 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
              segment.bytes, or when the journal segment is full. A tiered topic waits at most this \
              long for a full object.",
         ),
+    key(SHARD_COUNT, Int, "0").bounds(Between(0, 4_096)).doc(
+        "How many shards of a node the topic lies on. More shards give it more cores, and cost \
+         more flushes for each request. Setting it moves the partitions while they stay in use. \
+         0: a new topic gets a shard for each 32 partitions, and at least two. DescribeConfigs \
+         omits it unless it is set or named.",
+    ),
     key("unclean.leader.election.enable", Boolean, "false")
         .broker_name("unclean.leader.election.enable")
         .without_effect()

@@ -91,7 +91,7 @@ pub use compaction::{MapCapacity, Round, keys_in};
 pub use compaction_holds::CompactionHold;
 pub use compactor::{Compactor, Worked};
 pub use config::{CleanupPolicy, ConfigError, JointLimit, Overrides, TopicConfig};
-pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
+pub use config_table::{ConfigKey, ConfigKind, SHARD_COUNT, TOPIC_CONFIGS};
 pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
 pub use decompression::{start_walk, stored_bytes_max};

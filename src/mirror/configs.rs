@@ -52,11 +52,12 @@ const TIMESTAMP_LIMITS: [&str; 2] = [
     "message.timestamp.before.max.ms",
 ];
 /// The keys that belong to a cluster's replication, which the target decides for itself.
-const OF_THE_CLUSTER: [&str; 5] = [
+const OF_THE_CLUSTER: [&str; 6] = [
     MIRROR_STATE,
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     "min.insync.replicas",
+    "shard.count",
     "unclean.leader.election.enable",
 ];
 

@@ -87,6 +87,8 @@ pub struct ClusterState {
     pub(super) slow_nodes: SlowNodes,
     /// When this node last tried to pass on the controller's role because it is sick.
     pub(super) handed_over_at: Ticks,
+    /// Since when this node, as a demoted controller, has partitions to transfer.
+    pub(super) transferring_since: Option<Ticks>,
 }
 
 impl ClusterState {
@@ -126,6 +128,7 @@ impl ClusterState {
             voting: Voting::default(),
             slow_nodes: SlowNodes::default(),
             handed_over_at: Ticks(0),
+            transferring_since: None,
         }))
     }
 

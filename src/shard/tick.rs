@@ -46,6 +46,7 @@ impl Shard {
             self.propose_initial_users();
             if self.lifecycle.has_started {
                 self.propose_declared_topics();
+                self.check_widths();
             }
         }
 
@@ -59,6 +60,7 @@ impl Shard {
         let (journal, is_registered) = (&self.replicas.journal, self.metadata.is_current);
         let sorting = crate::config::sort_settings(broker, journal, is_registered);
         self.replicas.journal.sort(sorting, self.turn.now);
+        (self.replicas.journal).limit_flushes(crate::config::flush_budget(broker));
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(cluster) = &mut self.cluster {
             cluster.replicator.set_scrub_rate(rate);

@@ -56,6 +56,7 @@ OURS_ONLY = {
         "group.streams.task.offset.interval.ms": INTERNAL,
         "idle.poll.us": OWN,
         "index.cache.bytes": OWN,
+        "journal.flushes.per.second.max": OWN,
         "listener.ids.max": OWN,
         "listener.layout": OWN,
         "journal.pack.enable": OWN,

@@ -1,4 +1,4 @@
-"""Counts cache use and zero-copy sends of a real broker with 1, 8 and 32 cores, each with a shard.
+"""Counts flushes, wake-ups, cache use and zero-copy sends of a real broker with 1, 8 and 32 shards.
 
     many_shards.py THALWEG FOLDER
 
@@ -6,9 +6,13 @@ The threads share the machine's cores, so the script asserts counts and measures
 """
 
 import os
+import random
+import re
 import resource
 import struct
 import sys
+from contextlib import ExitStack
+from pathlib import Path
 
 from harness import SingleNode
 from raw_client import (
@@ -30,6 +34,7 @@ BUSY_MIB = 256
 SHIPPED_LOCKED_BYTES = 2 << 30
 CORES = (1, 8, 32)
 FETCHES = 20
+REQUESTS = 2_000
 
 
 class Node(SingleNode):
@@ -37,7 +42,7 @@ class Node(SingleNode):
         os.mkdir(folder)
         self.cache_mib = SHARE_MIB * max(cores, 8)
         # On loopback the kernel copies anyway, which would end zero-copy sends with `auto`.
-        settings = (f"cache.bytes={self.cache_mib * MIB}", "zero.copy.send=on")
+        settings = (f"cache.bytes={self.cache_mib * MIB}", "zero.copy.send=on", "idle.poll.us=0")
         super().__init__(thalweg, folder, [word for it in settings for word in ("--override", it)])
         self.mode = ("--dev", "--console", "off", "--cores", str(cores))
         self.port = int(self.addresses[1].rsplit(":", 1)[1])
@@ -102,6 +107,38 @@ def busy_cache_mib(node):
                           lambda: node.samples("thalweg_cache_bytes"))
 
 
+def fan_out(node):
+    """Returns the flushes and wake-ups of a request with 13 batches for 64 partitions."""
+    def counts():
+        tasks = Path(f"/proc/{node.processes[1].pid}/task").glob("*/status")
+        sleeps = (re.search(r"^voluntary_ctxt_switches:\s*(\d+)", it.read_text(), re.M) for it in tasks)
+        return sum(node.samples("thalweg_journal_flushes_total")), sum(int(it[1]) for it in sleeps)
+
+    def entries():
+        return sum(node.samples("thalweg_journal_entries_total"))
+
+    chance, records = random.Random(1), batch(b"p" * 100)
+    requests = [produce_frame("pipeline", chance.sample(range(64), 13), records)
+                for _ in range(REQUESTS)]
+    with Connection(node.port) as connection:
+        connection.call(create_topic_frame("pipeline", 64))
+        before, staged = counts(), entries()
+        for request in requests:
+            assert produce_errors(connection.call(request)) == [0] * 13
+        sleeps = counts()[1]
+    node.until("the metrics count all batches", lambda: entries() >= staged + 13 * REQUESTS)
+    return (counts()[0] - before[0]) / REQUESTS, (sleeps - before[1]) / REQUESTS
+
+
+def check_connections_spread(node, cores):
+    with ExitStack() as connections:
+        for _ in range(2 * cores):
+            connections.enter_context(Connection(node.port)).call(frame(18, 0, b""))
+        node.until("every shard has two connections",
+                   lambda: node.samples("thalweg_connections") == [2] * cores,
+                   lambda: node.samples("thalweg_connections"))
+
+
 def main(thalweg, folder):
     locked_bytes = raise_locked_memory()
     # Sends may hold a quarter of the limit. A response takes at most half of a core's part.
@@ -110,6 +147,11 @@ def main(thalweg, folder):
     for cores in CORES:
         with Node(thalweg, f"{folder}/cores-{cores}", cores) as node:
             node.await_ready()
+            node.until("no connection is open", lambda: not any(node.samples("thalweg_connections")))
+            check_connections_spread(node, cores)
+            flushes, wake_ups = fan_out(node)
+            print(f"{cores} cores: {flushes:.2f} flushes and {wake_ups:.1f} wake-ups for a request")
+            assert flushes <= 2.1 and wake_ups <= 10
             share = zero_copy_share(node, cores, response_bytes)
             cached = busy_cache_mib(node)
             print(f"{cores} cores: {share:.1%} of the fetched bytes in zero-copy sends; "

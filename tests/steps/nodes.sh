@@ -14,7 +14,7 @@ step elastic          rotating 150 alone  python,java,go 'transactions survive g
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
 step memory_replay    rotating  60 alone  root,python 'forty consumers replay scattered batches from a broker in 256 MiB'
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
-step many_shards      rotating  60 alone  python3 'with 1, 8 and 32 cores, sends are zero-copy and a busy shard borrows cache'
+step many_shards      ci        60 alone  python3 'with up to 32 cores, a request has few flushes and wake-ups, and sends are zero-copy'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
 step disk_retention   ci        95 alone  root,python3 'small volumes are overwritten ten times, and refuse no write'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'

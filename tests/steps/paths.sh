@@ -4,7 +4,6 @@
 
 on_change 'src/journal' relaxed memory_cap instructions
 on_change 'src/journal/sorting' sort_crashes reclaiming memory_replay kept_sorted
-on_change 'src/journal/sharing src/runtime/real/zero_copy.rs' many_shards
 on_change 'src/log' plain_kills weekend hours instructions restart
 on_change 'src/runtime/real/doorbell.rs src/runtime/stack.rs tests/loom' atomics
 on_change 'src/runtime' ledger stalled_core no_uring instructions

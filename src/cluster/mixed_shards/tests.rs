@@ -58,6 +58,8 @@ fn a_node_of_2_shards_and_nodes_of_64_get_partitions_by_their_sizes() {
 
 #[test]
 fn every_layout_has_distinct_nodes_existing_shards_and_equal_numbers_on_equal_nodes() {
+    // Every topic may then use all shards.
+    thalweg_base::scale::mark_test_thread();
     for seed in 0..100 {
         let mut random = Random::with_seed(seed);
         let nodes = 2 + random.below(6);
@@ -97,6 +99,7 @@ fn unequal_nodes_keep_replicas_in_different_racks() {
 
 #[test]
 fn moved_partitions_spread_over_a_larger_node_and_fit_on_a_smaller_one() {
+    thalweg_base::scale::mark_test_thread();
     let mut world = world_of(&[4]);
     world.create("t", 16, Replicas::Factor(1), 1);
     for (node, shards) in [(2, 8), (3, 1), (4, 8)] {

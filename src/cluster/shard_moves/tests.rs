@@ -10,6 +10,8 @@ const NO_LIMITS: ShardPlanLimits<'static> = ShardPlanLimits {
     is_excluded: &|_| false,
     is_deferred: &|_| false,
     partitions_max: usize::MAX,
+    evens_shards: true,
+    relocation: None,
 };
 
 fn register(world: &mut World, node: NodeId, shards: u16) {
@@ -19,6 +21,8 @@ fn register(world: &mut World, node: NodeId, shards: u16) {
 
 /// Returns a standalone node that had `shards.0` shards for these topics, and now has `shards.1`.
 fn standalone(shards: (u16, u16), topics: &[u32]) -> World {
+    // Every topic may then use all shards. `width` has the tests of narrow ones.
+    thalweg_base::scale::mark_test_thread();
     let mut world = World::default();
     register(&mut world, NODE, shards.0);
     for (number, partitions) in (0..).zip(topics) {
@@ -36,7 +40,7 @@ fn standalone(shards: (u16, u16), topics: &[u32]) -> World {
 
 fn next_switch(world: &World, node: NodeId) -> Option<ShardSwitch> {
     match world.metadata.plan_shard_move(node, &NO_LIMITS) {
-        ShardPlan::Move(what) => world.metadata.shard_switch(&what),
+        ShardPlan::Move(what, _) => world.metadata.shard_switch(&what),
         ShardPlan::Even | ShardPlan::Blocked => None,
     }
 }
@@ -94,6 +98,7 @@ fn moves_end_with_even_shards_for_any_sizes() {
 
 #[test]
 fn nodes_that_grow_in_turn_end_with_direct_links_and_even_leaders() {
+    thalweg_base::scale::mark_test_thread();
     let mut world = World::new(3, 2);
     world.create("t", 24, Replicas::Factor(3), 2);
 

@@ -1,4 +1,5 @@
-//! Spreads the replicas of a node that has got more shards, while they stay in use.
+//! Moves replicas between shards while they stay in use, if the node has got more shards or a topic
+//! sets its width.
 //!
 //! Knows: the move in progress, and which replicas have failed to move.
 //! Must not know: clients, requests, other nodes.
@@ -38,6 +39,8 @@ use target::Target;
 #[derive(Debug, Default)]
 pub struct ShardMoves {
     scheduler: Option<Scheduler>,
+    /// The version of the metadata in which the topics' widths were last checked.
+    checked_version: Option<u64>,
     source: Option<Source>,
     target: Option<Target>,
     /// Whether a read of a released target is in flight. The next one would take it for its own.
@@ -79,7 +82,22 @@ impl Shard {
     /// Starts the scheduler on shard 0, if the node has ever got more shards.
     pub(crate) fn start_shard_moves(&mut self) {
         if self.id == ShardId::ZERO && self.config.has_added_shards {
-            self.shard_moves.scheduler = Some(Scheduler::new(&mut self.turn));
+            self.shard_moves.scheduler = Some(Scheduler::new(true, &mut self.turn));
+        }
+    }
+
+    /// Starts the scheduler after a change of the metadata, if a topic sets its width. Call on each
+    /// tick of shard 0.
+    pub(crate) fn check_widths(&mut self) {
+        let moves = &mut self.shard_moves;
+        let Some(image) = self.metadata.image().filter(|_| moves.scheduler.is_none()) else {
+            return;
+        };
+        if moves.checked_version.replace(image.version()) != Some(image.version())
+            && self.config.shards.len() > 1
+            && image.topics().any(|it| it.config.shard_count.is_some())
+        {
+            moves.scheduler = Some(Scheduler::new(false, &mut self.turn));
         }
     }
 

@@ -1,5 +1,5 @@
-//! Shard 0's part in the moves between shards: starts one after the other until the shards are
-//! even, and retries those that fail.
+//! Shard 0's part in the moves between shards: starts one after the other until none is due,
+//! and retries those that fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::Settings;
-use thalweg_cluster::shard_moves::{ShardMove, ShardPlan, ShardPlanLimits};
+use thalweg_cluster::shard_moves::{Relocation, ShardMove, ShardPlan, ShardPlanLimits};
 use thalweg_journal::StreamId;
 
 /// The time between two plans while nothing can move.
@@ -42,16 +42,21 @@ pub struct Scheduler {
     /// The backoff of each replica that has failed alone, and its end.
     deferred: BTreeMap<StreamId, (Span, Ticks)>,
     moved: usize,
+    /// Whether the node has got more shards, so that all topics may move.
+    evens_shards: bool,
+    relocation: Option<Relocation>,
 }
 
 impl Scheduler {
-    pub fn new(turn: &mut Turn) -> Self {
+    pub fn new(evens_shards: bool, turn: &mut Turn) -> Self {
         Self {
             running: None,
             plan_at: turn.wake_shard_moves_after(PLAN_INTERVAL),
             partitions_max: partitions_per_move_max(),
             deferred: BTreeMap::new(),
             moved: 0,
+            evens_shards,
+            relocation: None,
         }
     }
 
@@ -73,14 +78,21 @@ impl Scheduler {
             is_excluded: &|topic| settings.excluded.contains(&*topic.name),
             is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),
             partitions_max: self.partitions_max,
+            evens_shards: self.evens_shards,
+            relocation: self.relocation,
         };
         let plan = metadata.map(|it| (it, it.plan_shard_move(node, &limits)));
         match plan {
             Some((_, ShardPlan::Even)) => {
-                thalweg_base::info!(moved = self.moved, "replicas are spread over all shards");
+                if self.evens_shards {
+                    thalweg_base::info!(moved = self.moved, "replicas are spread over all shards");
+                } else if self.moved > 0 {
+                    thalweg_base::info!(moved = self.moved, "all topics have their shard.count");
+                }
                 return Next::Done;
             }
-            Some((image, ShardPlan::Move(what))) => {
+            Some((image, ShardPlan::Move(what, relocation))) => {
+                self.relocation = relocation;
                 self.running = job_of(what, image).map(Arc::new);
                 self.running.iter().for_each(|job| log(job, "moving"));
             }

@@ -4,7 +4,7 @@ use thalweg_admin::group_table::{GROUP_CONFIGS, GroupKey, Range, Values};
 use thalweg_admin::security_table::{OF_BROKER, OF_LISTENER, SecurityDefinition, SecurityKind};
 use thalweg_admin::{BrokerKey, TOPIC_DEFAULTS, Update};
 use thalweg_log::config_table::{Bounds, ConfigKind};
-use thalweg_log::{ConfigKey, MIRROR_STATE, TOPIC_CONFIGS};
+use thalweg_log::{ConfigKey, MIRROR_STATE, SHARD_COUNT, TOPIC_CONFIGS};
 
 use super::{cell, section};
 
@@ -108,7 +108,9 @@ fn broker_row(key: &BrokerKey) -> String {
 
 fn topic_row(key: &ConfigKey) -> String {
     let broker = BrokerKey::find(key.broker_name);
-    let is_kafkas = broker.map_or(key.name != MIRROR_STATE, |it| it.is_kafkas);
+    let is_kafkas = broker.map_or(![MIRROR_STATE, SHARD_COUNT].contains(&key.name), |it| {
+        it.is_kafkas
+    });
     let cells = [
         name(key.name, is_kafkas),
         values(key.kind, key.bounds),

@@ -27,6 +27,8 @@ pub struct Deployment {
     pub has_fixed_id: bool,
     /// The machines that have got more shards.
     pub enlarged: BTreeSet<usize>,
+    /// Whether topics may set their widths, and new connections are spread over the shards.
+    pub has_widths: bool,
     /// How often each node has changed its address.
     moves: BTreeMap<usize, u32>,
     /// The nodes that have joined, and so have no list.

@@ -245,6 +245,7 @@ impl Cluster {
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let (broker, security) = (self.broker_config(node), Arc::new(self.security_of(node)));
         let has_added_shards = self.deployment.enlarged.contains(&machine);
+        let spreads_connections = self.deployment.has_widths;
         let accepts_metadata = self.accepts_metadata.unwrap_or(self.recovery.is_some());
         let world = self.net.world(machine);
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
@@ -254,6 +255,7 @@ impl Cluster {
             config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
             config.has_added_shards = has_added_shards;
+            config.spreads_connections = spreads_connections;
             if let Some(broker) = &broker {
                 config.apply(broker.clone());
             }

@@ -11,8 +11,16 @@ impl Cluster {
         self.deployment.enlarged.insert(node);
     }
 
+    /// Returns the machines that may move replicas between their shards.
+    pub fn moving_machines(&self) -> Vec<usize> {
+        match self.deployment.has_widths {
+            true => (0..self.nodes).collect(),
+            false => self.deployment.enlarged.iter().copied().collect(),
+        }
+    }
+
     fn any_shard_moves(&mut self, test: fn(&ShardMoves) -> bool) -> bool {
-        self.deployment.enlarged.clone().into_iter().any(|node| {
+        self.moving_machines().into_iter().any(|node| {
             let shards = self.shards(node).into_iter();
             let (is_member, world) = (node < self.nodes, self.net.world(node));
             is_member

@@ -25,8 +25,8 @@ fn describe_configs_shows_every_key_with_its_source_in_every_version() {
 
         let result = &response.results[0];
         assert_eq!(result.error_code, 0);
-        // All but `mirror.state`.
-        assert_eq!(result.configs.len(), thalweg_log::TOPIC_CONFIGS.len() - 1);
+        // All but `mirror.state` and `shard.count`.
+        assert_eq!(result.configs.len(), thalweg_log::TOPIC_CONFIGS.len() - 2);
         let is_set = |config: &&_| {
             let config: &describe_configs_response::DescribeConfigsResourceResult = config;
             config.config_source == 1

@@ -59,7 +59,7 @@ fn with_ports(config: &mut ShardConfig) {
 
 fn start(layout: SetLayout) -> Broker {
     let mut broker = Broker::start_with(3, layout);
-    broker.create_topic("t", 6);
+    broker.create_topic_with("t", 6, &[("shard.count", "6")]);
     groups::find_coordinator(&mut broker);
     broker
 }

@@ -8,7 +8,7 @@ const VALUE_BYTES: usize = 60_000;
 /// Starts a broker with one partition of "t" on each shard.
 fn start(shards: u16, change: fn(&mut ShardConfig)) -> Broker {
     let mut broker = Broker::start_with(shards, change);
-    broker.create_topic("t", shards.into());
+    broker.create_topic_with("t", shards.into(), &[("shard.count", "32")]);
     broker
 }
 
@@ -133,7 +133,7 @@ fn reads_in_flight_max(shards: u16) -> u64 {
 
 #[test]
 fn with_many_shards_all_reads_beside_a_producer_stay_within_the_budget_of_the_device() {
-    assert_eq!([1, 8, 32].map(reads_in_flight_max), [256, 1024, 1024]);
+    assert_eq!([1, 8, 32].map(reads_in_flight_max), [1024; 3]);
 }
 
 #[test]
@@ -148,4 +148,19 @@ fn with_many_shards_each_has_the_default_number_of_fetch_sessions() {
 
         assert_eq!(ids.filter(|id| *id != 0).count(), 1_000, "{shards} shards");
     }
+}
+
+#[test]
+fn with_many_shards_new_connections_go_to_the_one_with_the_fewest() {
+    let mut broker = start(8, |config| config.spreads_connections = true);
+    let mut open = |count: usize| {
+        let sockets = Vec::from_iter((0..count).map(|_| broker.connect_to(3)));
+        for socket in &sockets {
+            assert_eq!(broker.produce(*socket, "t", 0, b"new").error_code, 0);
+        }
+        let counts = boot::metric_by_shard(&broker.world, broker.shards, "thalweg_connections");
+        counts.iter().max().expect("8 shards") - counts.iter().min().expect("8 shards")
+    };
+
+    assert!([5, 16, 3].into_iter().all(|count| open(count) <= 1));
 }

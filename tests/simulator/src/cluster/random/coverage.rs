@@ -111,6 +111,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         dead_nodes::EVENTS,
         healing::EVENTS,
         super::sick_nodes::EVENTS,
+        super::widths::EVENTS,
         members::EVENTS,
         mirrored::EVENTS,
         &[mixed_shards::MIXED, copies::CHECKED, upgrade::UPGRADED],

@@ -101,6 +101,8 @@ pub enum Feature {
     DisputedTail,
     /// Nodes become slow, and are demoted: see `sick_nodes`.
     SickNodes,
+    /// Topics get other widths, and connections are spread: see `widths`.
+    Widths,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -151,6 +153,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::CleanStops, 20),
     (Feature::DisputedTail, 15),
     (Feature::SickNodes, 35),
+    (Feature::Widths, 40),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -188,7 +191,7 @@ impl Feature {
             Self::SickNodes => nodes > 1 && is_unfocused && !has_huge_batch,
             Self::DeadNodes => nodes >= 4 && outline.has(Self::Balancing),
             Self::MirrorAppends => nodes > 1 || keeps_data,
-            Self::AddedShards | Self::LittleMemory => is_unfocused,
+            Self::AddedShards | Self::Widths | Self::LittleMemory => is_unfocused,
             Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {
                 nodes > 1 && is_unfocused
             }

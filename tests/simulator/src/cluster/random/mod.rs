@@ -55,5 +55,6 @@ mod transactional_offsets;
 mod transactions;
 mod unclean;
 pub mod upgrade;
+pub mod widths;
 
 pub use scenario::pick;

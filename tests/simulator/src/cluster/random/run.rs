@@ -30,6 +30,7 @@ use super::sim::{Noticed, Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
+use super::widths::Widths;
 use crate::broker::text;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
@@ -68,6 +69,7 @@ pub struct Run {
     pub admin: Admin,
     pub balance: Option<Operator>,
     sick_nodes: Option<SickNodes>,
+    widths: Option<Widths>,
     pub mover: Option<Mover>,
     pub producers: Vec<Producer>,
     pub transactors: Vec<Transactor>,
@@ -153,6 +155,7 @@ impl Run {
             admin: Admin::new(&mut sim),
             balance: Operator::of(&mut sim),
             sick_nodes: SickNodes::of(&sim),
+            widths: Widths::of(&mut sim),
             mover: sim.scenario.stream_of(Feature::Moves).map(Mover::new),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
             transactors: (2..2 + transactors)
@@ -346,6 +349,7 @@ impl Run {
             self.faults.step(sim);
             super::shard_moves::inject(sim);
             self.sick_nodes.iter_mut().for_each(|it| it.inject(sim));
+            self.widths.iter_mut().for_each(Widths::inject);
             super::restored_metadata::inject(sim);
             self.members.iter_mut().for_each(|it| it.inject(sim));
             self.commands.iter_mut().for_each(|it| it.inject(sim));
@@ -388,6 +392,7 @@ impl Run {
             ("members", !self.sim.is_changing_members),
             ("admin", self.admin.is_idle()),
             ("demotions", self.sick_nodes.iter().all(SickNodes::is_idle)),
+            ("widths", self.widths.iter().all(Widths::is_idle)),
             (
                 "commands",
                 self.commands.iter().all(|it| it.is_idle(self.sim.now())),
@@ -476,6 +481,7 @@ impl Run {
         };
         self.admin.step(sim, self.is_admin_active);
         self.sick_nodes.iter_mut().for_each(|it| it.step(sim));
+        self.widths.iter_mut().for_each(|it| it.step(sim));
         (self.balance.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         (self.mover.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         if let Some(security) = &mut self.security {

@@ -52,7 +52,7 @@ pub fn inject(sim: &mut Sim) {
 impl Sim {
     /// Checks that a replica which has changed its shard has the newest records flushed there.
     pub fn check_shard_switches(&mut self, earlier: &Metadata) {
-        if self.cluster.deployment.enlarged.is_empty() {
+        if self.cluster.moving_machines().is_empty() {
             return;
         }
         for id in self.ledger.live() {
@@ -91,11 +91,14 @@ impl Run {
         let sim = &mut self.sim;
         // In a cluster, `auto.balance.enable` also governs these moves.
         let may_move = sim.cluster.nodes == 1 || self.balance.is_some();
-        let is_enlarged = !sim.cluster.deployment.enlarged.is_empty();
-        if !may_move || !is_enlarged || !sim.scenario.has_healthy_disks() {
+        let has_moves = !sim.cluster.moving_machines().is_empty();
+        if !may_move || !has_moves || !sim.scenario.has_healthy_disks() {
             return Some(());
         }
         sim.tally.hit(EVEN);
+        if sim.cluster.deployment.has_widths {
+            self.check_widths()?;
+        }
         self.until("the shards stay uneven", |run| {
             run.sim.cluster.has_even_shards()
         })
