@@ -25,7 +25,10 @@ impl Message {
         }
         !matches!(
             self,
-            Self::Fetch { .. } | Self::Changed { .. } | Self::Unwatch { .. }
+            Self::Fetch { .. }
+                | Self::Changed { .. }
+                | Self::FetchedEarlier { .. }
+                | Self::Unwatch { .. }
         )
     }
 }
@@ -121,9 +124,16 @@ impl Shard {
             }
             Message::Woken { token } => self.on_fetch_woken(from, token),
             Message::Unwatch { token } => self.replicas.unwatch(from, token),
-            Message::Changed { session, streams } => {
-                self.on_streams_changed(from, session, &streams)
-            }
+            Message::Changed {
+                session,
+                streams,
+                reads,
+            } => self.on_streams_changed(from, session, &streams, reads),
+            Message::FetchedEarlier {
+                owner,
+                token,
+                parts,
+            } => self.on_fetched(owner, token, parts, false, Span(0)),
             Message::EndWatch { session, stream } => self.replicas.end_watch(from, session, stream),
             Message::Query { token, ask } => self.replicas.query(from, token, ask, &mut self.turn),
             Message::Queried { token, parts } if token.owner() == TokenOwner::SharePartitions => {

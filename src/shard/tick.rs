@@ -42,6 +42,7 @@ impl Shard {
         }
         self.turn.set_tick();
         self.access.meter.expire(self.turn.now.ticks);
+        self.requests.tails.expire();
         if self.id == ShardId::ZERO {
             self.propose_initial_users();
             if self.lifecycle.has_started {

@@ -133,6 +133,7 @@ impl Turn {
             bytes_max,
             wait: None,
             watch: None,
+            is_tailing: false,
             is_in_rack: false,
             is_journal_only: false,
             takes_stretches: false,

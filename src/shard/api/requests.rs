@@ -24,6 +24,7 @@ use super::calls::Calls;
 use super::fetch::kept::KeptFetches;
 use super::fetch::redirects::Redirects;
 use super::fetch::sessions::Sessions;
+use super::fetch::tails::Tails;
 use super::init_producer_id::ProducerIds;
 use super::large_responses::LargeResponses;
 use super::long_work::LongWork;
@@ -44,6 +45,7 @@ pub struct Requests {
     pub sessions: Sessions,
     /// The partitions of sessionless fetches, which take the memory that sessions leave.
     pub kept: KeptFetches,
+    pub tails: Tails,
     pub spare_produces: SpareCalls,
     /// The lists and the buffer in which each Produce request is grouped and answered.
     pub produce_slice: Slice,
@@ -90,6 +92,7 @@ impl Requests {
             calls: Calls::default(),
             sessions,
             kept: KeptFetches::default(),
+            tails: Tails::default(),
             spare_produces: SpareCalls::default(),
             produce_slice: Slice::default(),
             produce_reply: BytesMut::new(),

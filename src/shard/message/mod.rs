@@ -184,10 +184,18 @@ pub enum Message {
     /// Cancels a waiting `Fetch` on the owning shard.
     Unwatch { token: Token },
     /// Notifies a fetch session's shard of streams that changed since its last `Fetch`, and ends
-    /// their watch.
+    /// their watch. Those that also have their new batches in `reads` stay watched.
     Changed {
         session: i32,
         streams: Vec<StreamId>,
+        reads: Vec<FetchedPart>,
+    },
+    /// Stands for the `Fetched` of `owner`, whose batches came with `Changed`. A shard sends this
+    /// to itself.
+    FetchedEarlier {
+        owner: ShardId,
+        token: Token,
+        parts: Results<FetchedPart>,
     },
     /// Stops a fetch session's watch on one stream, or on all if `stream` is `None`.
     EndWatch {
@@ -327,6 +335,8 @@ pub struct ShardFetch {
     pub wait: Option<Wait>,
     /// The fetch session or kept fetch that watches all parts from now on.
     pub watch: Option<i32>,
+    /// Whether `Changed` is to carry the new batches of the parts that are read to their end.
+    pub is_tailing: bool,
     /// Whether the consumer is in this node's rack, and so may read from followers (KIP-392).
     pub is_in_rack: bool,
     /// Whether a tiered partition is read as if it began at its local start, for a comparison of

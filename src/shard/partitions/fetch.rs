@@ -6,7 +6,7 @@ use crate::turn::Turn;
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_journal::{JournalError, ReadDone, Slice, StreamId};
-use thalweg_log::{LogError, Offset, ReadPlan};
+use thalweg_log::{LogError, Offset, ReadPlan, WatchToken};
 use thalweg_tier::FetchLimits;
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
@@ -65,6 +65,9 @@ impl ReplicaManager {
                 }
                 Err(error) => ReadState::Done(Err(error)),
             };
+            if let Some(watch) = watch {
+                self.renew_watch(watch, &part, &state, params.is_tailing);
+            }
             let (result, taken) = match state {
                 ReadState::Done(result) => {
                     let batches = result.as_ref().map_or(0, FetchedPart::weight);
@@ -80,9 +83,6 @@ impl ReplicaManager {
                     (Ok(part), bytes)
                 }
             };
-            if let (Some(token), Ok(part)) = (watch, &result) {
-                self.partitions.watch(token, part.plan.stream);
-            }
             left = left.saturating_sub(taken);
             first &= taken == 0;
             pending.parts.push((part.place, result));
@@ -94,6 +94,26 @@ impl ReplicaManager {
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         self.respond_or_await_reads(id, pending, turn);
+    }
+
+    /// Watches a partition from this read on, unless the read has failed.
+    #[inline]
+    fn renew_watch(
+        &mut self,
+        watch: WatchToken,
+        part: &FetchPart,
+        state: &ReadState,
+        is_tailing: bool,
+    ) {
+        match state {
+            ReadState::Done(Ok(read)) if is_tailing && !read.has_more() => {
+                self.next_reads.insert(watch, part.ask, read)
+            }
+            _ => _ = self.next_reads.remove(watch, part.stream),
+        }
+        if let ReadState::Done(Ok(read)) | ReadState::Reading(read) = state {
+            self.partitions.watch(watch, read.plan.stream);
+        }
     }
 
     /// Returns the most bytes and batches of a read whose size is not known yet.
@@ -148,8 +168,12 @@ impl ReplicaManager {
 
     /// Ends a fetch session's watch on `stream`, or on all streams if `None`.
     pub fn end_watch(&mut self, requester: ShardId, session: i32, stream: Option<StreamId>) {
-        self.partitions
-            .end_watch(watch_token(requester, session), stream);
+        let watch = watch_token(requester, session);
+        self.partitions.end_watch(watch, stream);
+        match stream {
+            Some(stream) => _ = self.next_reads.remove(watch, stream),
+            None => self.next_reads.remove_all(watch),
+        }
     }
 
     pub(super) fn read_finished(&mut self, done: ReadDone, turn: &mut Turn) {
@@ -170,7 +194,11 @@ impl ReplicaManager {
     }
 
     #[inline]
-    fn plan_read(&self, part: &FetchPart, is_in_rack: bool) -> Result<ReadPlan, LogError> {
+    pub(super) fn plan_read(
+        &self,
+        part: &FetchPart,
+        is_in_rack: bool,
+    ) -> Result<ReadPlan, LogError> {
         let planned = if is_in_rack {
             self.partitions.plan_replica_read(part.stream, &part.ask)
         } else {

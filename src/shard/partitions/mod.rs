@@ -21,6 +21,7 @@ mod query;
 mod reads;
 mod refusals;
 pub mod retention;
+mod tails;
 mod tiered;
 mod topic_history;
 pub mod unverified;
@@ -66,6 +67,7 @@ pub struct ReplicaManager {
     settled: Settled,
     acks: Acks,
     reads: Reads,
+    next_reads: tails::NextReads,
     #[cfg(feature = "testing")]
     pub fetch_counts: fetch::FetchCounts,
     /// Batches that the journal was too busy for, in order of arrival. While there are any, later
@@ -150,6 +152,7 @@ impl ReplicaManager {
             settled: Settled::default(),
             acks: Acks::default(),
             reads: Reads::default(),
+            next_reads: Default::default(),
             #[cfg(feature = "testing")]
             fetch_counts: fetch::FetchCounts::default(),
             pending_produces: VecDeque::new(),
@@ -298,16 +301,6 @@ impl ReplicaManager {
             }
         }
         set_aside
-    }
-
-    /// Notifies fetch sessions of the watched streams that have changed.
-    fn notify_sessions(&mut self, out: &mut Outbox) {
-        self.settled.changed.sort_by_key(|(token, _)| *token);
-        for changed in self.settled.changed.chunk_by(|one, next| one.0 == next.0) {
-            let (requester, session) = watcher_of(changed[0].0);
-            let streams = changed.iter().map(|(_, stream)| *stream).collect();
-            out.push_back((requester, Message::Changed { session, streams }));
-        }
     }
 
     /// Hands the journal's next disk operations to the driver.

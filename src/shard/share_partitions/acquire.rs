@@ -73,6 +73,7 @@ impl SharePartitionManager {
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
             watch: None,
+            is_tailing: false,
             is_in_rack: false,
             is_journal_only: false,
             takes_stretches: false,

@@ -194,6 +194,7 @@ impl Shard {
             self.evict_kept_fetches();
         }
         for (owner, stream) in locations {
+            self.requests.tails.forget(id.0, (owner, stream));
             let (session, stream) = (id.0, Some(stream));
             self.turn.send(owner, Message::EndWatch { session, stream });
         }
@@ -240,6 +241,7 @@ impl Shard {
 
     fn unwatch_session(&mut self, id: SessionId, session: &Session) {
         self.turn.end_watches(id.0, session.watching_shards());
+        self.requests.tails.end(id.0);
         // Without watches, nothing would wake the session's delayed fetches.
         self.end_waits(session.calls.clone());
     }
@@ -251,6 +253,9 @@ impl Shard {
             return;
         };
         let changed = session.changed(from, streams);
+        if from != self.id && !session.calls.is_empty() {
+            self.requests.tails.begin(id.0);
+        }
         for token in SmallVec::<[Token; 2]>::from_slice(&session.calls) {
             self.reread_changed(token, &changed);
         }

@@ -6,12 +6,14 @@
 //! once there are enough bytes, on an error, or at the deadline. For waits for memory see `memory`.
 //!
 //! Sessions and most sessionless fetches (`kept`) use watches instead of waits. A watch outlives
-//! its request, and `Changed` triggers another read of only the partitions that it names.
+//! its request, and `Changed` triggers another read of only the partitions that it names. For
+//! a tailing consumer it also carries their new batches (`tails`).
 
 pub mod kept;
 pub mod redirects;
 pub mod sessions;
 pub mod slices;
+pub mod tails;
 
 mod call;
 mod incremental;
@@ -287,11 +289,17 @@ impl Shard {
             bytes_max: ByteCount(offer as u64),
             wait,
             watch,
+            is_tailing: false,
             is_in_rack: call.rack.is_local(),
             is_journal_only: call.any_replica && !call.rack.is_local(),
             takes_stretches: true,
         };
-        self.turn.send_fetch(owner, token, request);
+        // A fetch that waits for more than one batch reads again at the same offset.
+        let may_tail = owner != self.id && !call.any_replica && call.bytes_min <= 1;
+        match watch.filter(|_| may_tail) {
+            Some(watch) => self.read_tail(token, owner, watch, request),
+            None => self.turn.send_fetch(owner, token, request),
+        }
     }
 
     /// Handles the read results that an owning shard returns for a fetch.
@@ -327,6 +335,10 @@ impl Shard {
                 damaged.push((call.topics[part.topic].clone(), part.index, *error));
             }
             call.set_outcome(part_index, outcome.map_err(ApiError::from));
+        }
+        if let Some(watch) = call.watch().filter(|_| call.found.failed > 0) {
+            // A read that fails begins no watch.
+            self.requests.tails.end(watch);
         }
         let Some(state) = call.owners.get_mut(from) else {
             return;

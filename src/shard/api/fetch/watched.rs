@@ -1,8 +1,9 @@
-//! Sessionless fetches that use the watches of their connection's kept fetch: see `kept`.
+//! Connects `kept` and `tails`, which both depend on the owners' watches, to the shard.
 
 use crate::api::calls::Call;
 use crate::machine::Shard;
-use crate::message::Message;
+use crate::message::{FetchedPart, Message, ShardFetch};
+use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::ShardId;
 use thalweg_journal::StreamId;
@@ -51,6 +52,7 @@ impl Shard {
             return;
         };
         self.turn.end_watches(id.0, kept.owners);
+        self.requests.tails.end(id.0);
         if let Some(token) = kept.call
             && let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token)
         {
@@ -70,7 +72,19 @@ impl Shard {
     }
 
     /// Handles an owner's notification that watched streams have changed.
-    pub(crate) fn on_streams_changed(&mut self, from: ShardId, watch: i32, streams: &[StreamId]) {
+    pub(crate) fn on_streams_changed(
+        &mut self,
+        from: ShardId,
+        watch: i32,
+        streams: &[StreamId],
+        reads: Vec<FetchedPart>,
+    ) {
+        if from != self.id {
+            for stream in self.requests.tails.on_changed(watch, from, streams, reads) {
+                let (session, stream) = (watch, Some(stream));
+                self.turn.send(from, Message::EndWatch { session, stream });
+            }
+        }
         let Some(kept) = self.requests.kept.get_mut(KeptId(watch)) else {
             return self.session_changed(from, watch, streams);
         };
@@ -81,9 +95,35 @@ impl Shard {
             return reads.for_each(drop);
         };
         call.changed.extend(reads.map(|read| (from, read)));
+        if from != self.id {
+            self.requests.tails.begin(watch);
+        }
         if !call.is_scanning() && !call.changed.is_empty() {
             self.read_next_slice(token);
         }
+    }
+
+    /// Answers a read with the batches that came with `Changed`, or else sends it to the owner.
+    pub(super) fn read_tail(
+        &mut self,
+        token: Token,
+        owner: ShardId,
+        watch: i32,
+        mut request: ShardFetch,
+    ) {
+        let tails = &mut self.requests.tails;
+        let Some(parts) = tails.take(watch, owner, &request.parts, request.bytes_max.as_usize())
+        else {
+            request.is_tailing = tails.on_reading(watch, owner, &request.parts);
+            return self.turn.send_fetch(owner, token, request);
+        };
+        // A direct call could complete the fetch before its other owners have been asked.
+        let message = Message::FetchedEarlier {
+            owner,
+            token,
+            parts,
+        };
+        self.turn.send(self.id, message);
     }
 
     #[cold]

@@ -49,6 +49,7 @@ mod shares;
 mod sorted_fetches;
 mod stages;
 mod streams;
+mod tailing;
 mod topic_traffic;
 mod transactional_offsets;
 mod transactions;
