@@ -69,6 +69,9 @@ pub struct ShardsReport {
     /// Mean size of a write group including padding, or `None` if nothing was written.
     #[serde(default)]
     pub mean_group_bytes: Option<f64>,
+    /// The bytes of zeroes written to prepare new files. A steady load needs none.
+    #[serde(default)]
+    pub zeroed_bytes: f64,
     /// Where Produce and Fetch requests spent their time in the broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stages: Vec<StageMeans>,
@@ -246,6 +249,7 @@ impl ShardsReport {
             flushes_per_acknowledgement: (acknowledgements > 0.0)
                 .then(|| flushes / acknowledgements),
             mean_group_bytes: (groups > 0.0).then(|| grown(|it| it.group_bytes) / groups),
+            zeroed_bytes: grown(|it| it.zeroed_bytes),
             stages: after.stages.means_since(&before.stages),
         }
     }
@@ -276,6 +280,10 @@ impl ShardsReport {
         if let Some(bytes) = self.mean_group_bytes {
             let kib = bytes / 1024.0;
             let _ = writeln!(out, "    its writes   {kib:.1} KiB each, by the mean");
+        }
+        if self.zeroed_bytes > 0.0 {
+            let megabytes = self.zeroed_bytes / 1e6;
+            let _ = writeln!(out, "    its zeroes   {megabytes:.0} MB for new files");
         }
         self.stages.iter().for_each(|it| it.write(out));
     }
