@@ -382,7 +382,7 @@ impl Files {
     /// soon.
     fn release_or_request(&mut self, now: Ticks, tail: SegmentPosition) {
         if self.is_space_low() {
-            self.spares.keep_one(now);
+            self.spares.keep_awaited(now);
         }
         let may_release = self.may_release(tail);
         match self.next {
@@ -390,7 +390,7 @@ impl Files {
                 let filled = tail.at.saturating_sub(self.checked_at);
                 self.checked_at = tail.at;
                 if u64::from(filled) >= self.segment_bytes.0 / BUSY_SHARE {
-                    return self.spares.keep_one(now);
+                    return self.spares.keep_awaited(now);
                 }
                 self.zeroing.withdrawn();
                 self.spares.add_used(file);

@@ -143,7 +143,7 @@ impl Spares {
     }
 
     /// Keeps the last spares for longer, because disk space is low or the journal is busy.
-    pub fn keep_one(&mut self, now: Ticks) {
+    pub fn keep_awaited(&mut self, now: Ticks) {
         self.awaited_until = self.awaited_until.max(now + JOURNAL_SPARES_SPAN);
     }
 

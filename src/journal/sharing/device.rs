@@ -149,9 +149,7 @@ impl DeviceBudget {
     /// Returns whether the operation may start. The first may, even if the limit has fallen since.
     pub fn admits(&self, now: Ticks, position: QueuePosition) -> bool {
         let ahead = position.start - self.completed.get();
-        ahead <= 0
-            || ahead + position.cost <= self.limit(now) as i64
-            || now >= position.since + WAIT_MAX
+        ahead <= 0 || ahead + position.cost <= self.limit(now) || now >= position.since + WAIT_MAX
     }
 
     pub fn release(&self, cost: u64) {

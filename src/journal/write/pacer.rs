@@ -179,12 +179,11 @@ impl Budget {
 
     /// `writers` is the device's number of groups over that of its busiest shard.
     fn end_window(&mut self, window: Window, writers: f64, now: Ticks) {
-        let Some(rate) = self
-            .device_rate
-            .map(|it| ((it as f64 / writers) as u64).max(1))
-        else {
-            return self.limit = None;
+        let Some(device_rate) = self.device_rate else {
+            self.limit = None;
+            return;
         };
+        let rate = ((device_rate as f64 / writers) as u64).max(1);
         self.limit = match self.limit {
             Some(limit) if limit.has_slowed(window, BUDGET_RECORDS_PERCENT_MIN) => {
                 self.holds_until = now + HOLD;

@@ -232,11 +232,9 @@ impl Writer {
         self.make_space(row, need)?;
         let at = self.appender.put(row, head, body, flush_within);
         self.counts.entries += 1;
-        self.counts.records += u64::from(if row.kind == Kind::Entry {
-            row.count
-        } else {
-            0
-        });
+        if row.kind == Kind::Entry {
+            self.counts.records += u64::from(row.count);
+        }
         self.counts.staged.0 += u64::from(row.length);
         let tail = self.appender.tail();
         self.catalog.add_row(tail.segment, row, at);
