@@ -111,8 +111,9 @@ def fan_out(node):
     """Returns the flushes and wake-ups of a request with 13 batches for 64 partitions."""
     def counts():
         tasks = Path(f"/proc/{node.processes[1].pid}/task").glob("*/status")
-        sleeps = (re.search(r"^voluntary_ctxt_switches:\s*(\d+)", it.read_text(), re.M) for it in tasks)
-        return sum(node.samples("thalweg_journal_flushes_total")), sum(int(it[1]) for it in sleeps)
+        sleeps = re.findall(r"\svoluntary_ctxt_switches:\s*(\d+)",
+                            "".join(it.read_text() for it in tasks))
+        return sum(node.samples("thalweg_journal_flushes_total")), sum(map(int, sleeps))
 
     def entries():
         return sum(node.samples("thalweg_journal_entries_total"))

@@ -29,6 +29,8 @@ struct Run {
     plain: SocketId,
     positions: BTreeMap<Partition, i64>,
     isolation: i8,
+    /// The topic that is deleted at present.
+    deleted: Option<&'static str>,
     /// The number of fetches that an append has woken.
     woken: u64,
 }
@@ -76,9 +78,11 @@ impl Run {
             1 => {
                 let request = DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]);
                 self.broker.call(self.admin, &request, 4);
+                self.deleted = Some(topic);
                 if self.random.one_in(2) {
                     self.fetch();
                 }
+                self.deleted = None;
                 self.create(topic);
             }
             2 | 3 => {
@@ -159,7 +163,8 @@ impl Run {
                 it.error_code == 0 && values_in(it.records.as_ref()).is_empty()
             };
             assert!(parts_of(&expected).all(is_empty), "it waits: {expected:?}");
-            let partition = self.any_partition();
+            let existing = Some(self.any_partition()).filter(|it| Some(it.0) != self.deleted);
+            let partition = existing.unwrap_or(listed[0]);
             self.produce(partition);
             let is_woken = listed.contains(&partition);
             self.woken += u64::from(is_woken);
@@ -193,6 +198,7 @@ fn check(shards: u16, partitions: i32, rounds: u64, change: fn(&mut ShardConfig)
         admin,
         positions: BTreeMap::new(),
         isolation: 0,
+        deleted: None,
         woken: 0,
     };
     for topic in TOPICS {
