@@ -9,7 +9,7 @@
 //! A node that carries a heavy load or catches up is expected to have queues, so its network is not
 //! blamed then, and its disk only for a long stall.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::report::{FACTOR, LATE_MS, LatencyReport, PeerTimes, WINDOW};
 use crate::command::Command;
@@ -20,6 +20,10 @@ use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 
 /// A report is evidence about other nodes for this long.
 const FRESH_MAX: Span = Span::millis(1_500);
+/// The slowest node is the last to work off an overload, so it reports it for longer. A node is
+/// therefore also compared with what the others have reported up to this long ago.
+const COMPARED_MAX: Span = Span::seconds(4);
+
 /// A shorter time in any state is noise.
 const NOISE_MS: u64 = LATE_MS / 3;
 /// A disk whose writes take 20 ms has this `disk_delay` after `LATE_MS`.
@@ -37,6 +41,8 @@ const DOUBLINGS_MAX: u8 = 5;
 #[derive(Debug, Default)]
 pub struct SlowNodeDetector {
     reports: BTreeMap<NodeId, (Ticks, LatencyReport)>,
+    /// All reports of the last `COMPARED_MAX`, oldest first.
+    recent: VecDeque<(Ticks, NodeId, LatencyReport)>,
     /// Since when each slow node has been live, and since when no report has had it late.
     recovering: BTreeMap<NodeId, (Ticks, Option<Ticks>)>,
 }
@@ -48,11 +54,18 @@ struct Evidence<'a> {
     reported: &'a LatencyReport,
     /// The fresh reports of the other nodes, except those that are slow themselves.
     others: Vec<(NodeId, &'a LatencyReport)>,
+    recent: &'a VecDeque<(Ticks, NodeId, LatencyReport)>,
     metadata: &'a Metadata,
 }
 
 impl SlowNodeDetector {
     pub fn on_report(&mut self, from: NodeId, report: LatencyReport, now: Ticks) {
+        while (self
+            .recent
+            .pop_front_if(|it| now.since(it.0) >= COMPARED_MAX))
+        .is_some()
+        {}
+        self.recent.push_back((now, from, report.clone()));
         self.reports.insert(from, (now, report));
     }
 
@@ -71,6 +84,7 @@ impl SlowNodeDetector {
                 node,
                 reported: self.reports.get(&node).map_or(&none, |it| &it.1),
                 others: fresh.iter().copied().filter(is_witness).collect(),
+                recent: &self.recent,
                 metadata,
             };
             let condition = metadata.condition(node);
@@ -133,7 +147,9 @@ impl Evidence<'_> {
     }
 
     fn stands_out(&self, time: fn(&LatencyReport) -> u64) -> bool {
-        (self.others.iter()).all(|it| time(self.reported) / FACTOR >= time(it.1))
+        let is_compared = |other: NodeId| other != self.node && !self.metadata.is_slow(other);
+        let mut compared = self.recent.iter().filter(|it| is_compared(it.1));
+        compared.all(|it| time(self.reported) / FACTOR >= time(&it.2))
     }
 
     /// Returns for how long the node was catching up.

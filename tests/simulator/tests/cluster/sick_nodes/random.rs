@@ -119,6 +119,24 @@ impl Run {
         });
     }
 
+    /// Exceeds the rate that `limit` gives the cluster. When that ends, the slowest node is the last
+    /// to recover.
+    fn overload(&mut self, limit: fn(&mut Self, u64)) {
+        let rate = pick(&mut self.random, &[2_000_000, 8_000_000]);
+        limit(self, rate);
+        let (load, ends) = (&mut self.load, self.random.one_in(2));
+        let first = load.producers.len();
+        for partition in Vec::from_iter(load.producers.iter().map(|it| it.partition)) {
+            load.add_producer(partition, 100_000, None);
+        }
+        if ends {
+            load.run_for(Span::seconds(8));
+            (load.producers[first..].iter_mut())
+                .for_each(|it| it.interval = Some(Span::seconds(1)));
+            load.run_for(Span::seconds(4));
+        }
+    }
+
     /// Moves the busy partitions to the last three nodes, over a narrow link to the distant rack.
     fn move_replicas(&mut self) {
         self.load.run_for(Span::seconds(5));
@@ -199,16 +217,10 @@ fn no_sick_node(seed: u64) {
             let per_operation = Span::millis(pick(&mut run.random, &[15, 50, 200]));
             run.set_disks(per_operation, 1 << 30);
         }
-        4 | 5 => {
-            let rate = pick(&mut run.random, &[2_000_000, 8_000_000]);
-            match activity {
-                4 => run.set_disks(Span::micros(300), rate),
-                _ => run.set_links(|from, to| Some(rate * (90 + 5 * (from + to) as u64) / 100)),
-            }
-            for partition in Vec::from_iter(run.load.producers.iter().map(|it| it.partition)) {
-                run.load.add_producer(partition, 100_000, None);
-            }
-        }
+        4 => run.overload(|run, rate| run.set_disks(Span::micros(300), rate)),
+        5 => run.overload(|run, rate| {
+            run.set_links(|from, to| Some(rate * (90 + 5 * (from + to) as u64) / 100));
+        }),
         _ => {
             // Segments fill up, and are sorted, on disks that this keeps busy.
             run.set_disks(Span::millis(1), 20 * RATE);
