@@ -344,10 +344,10 @@ impl Shard {
     /// Dispatches a connection's requests until its budget for this turn is spent.
     fn read_requests(&mut self, id: ConnectionId) {
         let now = self.turn.now.ticks;
-        let bytes_max = self.replicas.journal.backlog_limit();
+        let limit = self.replicas.journal.backlog_limit();
         loop {
             let is_busy = self.requests.calls.is_busy();
-            let Some(frame) = self.clients.next_frame(id, is_busy, bytes_max, now) else {
+            let Some(frame) = self.clients.next_frame(id, is_busy, limit, now) else {
                 break;
             };
             self.on_frame(id, frame.bytes);

@@ -121,16 +121,17 @@ impl Clients {
     }
 
     /// Returns a connection's next complete frame, within its budget for this turn. `is_busy` means
-    /// that the shard has too many calls in flight. The connection's requests in flight may have
-    /// `bytes_max`, so that one producer's backlog does not hold up the others for long.
+    /// that the shard has too many calls in flight. `backlog_limit` bounds the bytes in flight, so
+    /// that one producer's backlog does not hold up the others for long.
     #[inline]
     pub fn next_frame(
         &mut self,
         id: ConnectionId,
         is_busy: bool,
-        bytes_max: usize,
+        backlog_limit: usize,
         now: Ticks,
     ) -> Option<Frame> {
+        let bytes_max = (self.connections.request_memory).in_flight_limit(backlog_limit);
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());
         let connection = self.connections.open_mut(id)?;
         if is_busy {

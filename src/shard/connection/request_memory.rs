@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::reservation::{Reservation, ReservedTotal};
-use thalweg_base::ByteCount;
+use thalweg_base::{ByteCount, is_planted};
 use thalweg_framing::FrameSize;
 use thalweg_runtime::ConnectionId;
+
+/// Beyond a shard's backlog limit, a connection gets one of this many shares of it.
+const BACKLOG_SHARES: usize = 16;
 
 /// The accounting for `request.memory.bytes`. When memory is exhausted, only the oldest partial
 /// frame keeps receiving, so there is no deadlock. Even that one waits while Produce requests hold
@@ -50,6 +53,19 @@ impl RequestMemory {
 
     pub fn reserve_produce(&self, bytes: usize) -> Reservation {
         self.produced.reserve(bytes)
+    }
+
+    /// Returns the bytes that one connection may have in flight, if the disk should have at most
+    /// `backlog_limit` waiting. Others wait behind what all connections have, so together they must
+    /// not multiply it.
+    #[inline]
+    pub fn in_flight_limit(&self, backlog_limit: usize) -> usize {
+        let is_exceeded = self.produced.bytes() > backlog_limit as u64;
+        if is_exceeded && !is_planted("connections multiply the backlog") {
+            backlog_limit / BACKLOG_SHARES
+        } else {
+            backlog_limit
+        }
     }
 
     /// Starts tracking a partially received frame.

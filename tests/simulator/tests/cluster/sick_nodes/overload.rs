@@ -40,6 +40,28 @@ fn set_quota(load: &mut Load, bytes_per_second: f64) -> Span {
     })
 }
 
+/// Returns the p99 of the light producers, beside five heavy connections to each node.
+fn p99_beside_many_connections() -> Span {
+    let mut load = overloaded(4, 8_000_000, 200_000);
+    for partition in (0..3).cycle().take(3 * 4) {
+        load.add_producer(partition, 200_000, None);
+    }
+    load.run_for(Span::seconds(5));
+    let p99 = load.p99_of(Span::seconds(4));
+    assert!(load.producers.iter().all(|it| !it.acked.is_empty()));
+    p99
+}
+
+#[test]
+fn a_light_producer_does_not_wait_long_for_a_heavy_one_with_many_connections() {
+    let p99 = p99_beside_many_connections();
+    assert!(p99 < Span::seconds(1), "{p99:?}");
+
+    let _planted = plant("connections multiply the backlog");
+    let p99 = p99_beside_many_connections();
+    assert!(p99 > Span::seconds(2), "{p99:?}");
+}
+
 #[test]
 fn saturated_disks_keep_the_controller_serve_others_and_take_a_quota() {
     for (seed, rate, bytes) in [
