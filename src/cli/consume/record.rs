@@ -1,11 +1,10 @@
 //! Formats a record as text or JSON.
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use serde_json::json;
 
 use super::decoding::{Decoding, Outcome};
 use crate::arguments::Format;
@@ -25,14 +24,8 @@ pub fn write_record(
         (Format::Text, Some(Ok(decoded))) => out.write_all(decoded.text.as_bytes()),
         (Format::Text, _) => out.write_all(record.value.as_deref().unwrap_or_default()),
         (Format::Json, value) => {
-            let mut object = json_of(partition, record).to_string();
-            append(
-                &mut object,
-                "key",
-                decoding.decode(Part::Key, partition, record)?,
-            );
-            append(&mut object, "value", value);
-            out.write_all(object.as_bytes())
+            let key = decoding.decode(Part::Key, partition, record)?;
+            write_json(out, partition, record, [key, value])
         }
     };
     written
@@ -40,47 +33,66 @@ pub fn write_record(
         .map_err(stdout_failure)
 }
 
-/// Adds `PART_decoded`, `PART_type` and `PART_is_guess`, or `PART_error`, to the text of a JSON
-/// object. Parsing the decoded text would round its decimals and sort its fields.
-fn append(object: &mut String, part: &str, outcome: Outcome) {
-    let field = match outcome {
+/// Writes the object piece by piece. A `Value` would cost many allocations, and parsing the decoded
+/// text would round its decimals and sort its fields.
+fn write_json(
+    out: &mut impl Write,
+    partition: i32,
+    record: &Record,
+    [key, value]: [Outcome; 2],
+) -> io::Result<()> {
+    out.write_all(b"{\"headers\":[")?;
+    for (index, (key, value)) in record.headers.iter().enumerate() {
+        out.write_all(if index == 0 { b"" } else { b"," })?;
+        write_field(out, "{\"key\":", Some(key))?;
+        write_field(out, ",\"value\":", value.as_ref())?;
+        out.write_all(b"}")?;
+    }
+    write_field(out, "],\"key\":", record.key.as_ref())?;
+    let (offset, timestamp) = (record.offset, record.timestamp);
+    write!(
+        out,
+        ",\"offset\":{offset},\"partition\":{partition},\"timestamp\":{timestamp}"
+    )?;
+    write_field(out, ",\"value\":", record.value.as_ref())?;
+    write_outcome(out, "key", key)?;
+    write_outcome(out, "value", value)?;
+    out.write_all(b"}")
+}
+
+/// Writes `prefix`, and then the bytes without loss: UTF-8 as a string, anything else as
+/// `{"base64": ...}`.
+fn write_field(out: &mut impl Write, prefix: &str, bytes: Option<&Bytes>) -> io::Result<()> {
+    out.write_all(prefix.as_bytes())?;
+    let Some(bytes) = bytes else {
+        return out.write_all(b"null");
+    };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Ok(serde_json::to_writer(out, text)?),
+        Err(_) => write!(out, "{{\"base64\":\"{}\"}}", BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+/// Writes the fields `PART_decoded`, `PART_type` and `PART_is_guess`, or `PART_error`.
+fn write_outcome(out: &mut impl Write, part: &str, outcome: Outcome) -> io::Result<()> {
+    match outcome {
         Some(Ok(decoded)) => {
-            let mut fields = format!(",\"{part}_decoded\":{}", decoded.text);
+            write!(out, ",\"{part}_decoded\":{}", decoded.text)?;
             if let Some(name) = decoded.type_name {
-                fields += &format!(",\"{part}_type\":{}", json!(name));
+                write!(out, ",\"{part}_type\":")?;
+                serde_json::to_writer(&mut *out, &name)?;
             }
             if decoded.is_guess {
-                fields += &format!(",\"{part}_is_guess\":true");
+                write!(out, ",\"{part}_is_guess\":true")?;
             }
-            fields
         }
-        Some(Err(why)) => format!(",\"{part}_error\":{}", json!(why)),
-        None => return,
-    };
-    object.insert_str(object.len() - 1, &field);
-}
-
-fn json_of(partition: i32, record: &Record) -> serde_json::Value {
-    let header = |(key, value): &(Bytes, Option<Bytes>)| {
-        let value = value.as_ref().map(text_or_base64);
-        json!({ "key": text_or_base64(key), "value": value })
-    };
-    json!({
-        "partition": partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": record.key.as_ref().map(text_or_base64),
-        "value": record.value.as_ref().map(text_or_base64),
-        "headers": record.headers.iter().map(header).collect::<Vec<_>>(),
-    })
-}
-
-/// Encodes bytes losslessly: UTF-8 as a string, anything else as `{"base64": ...}`.
-fn text_or_base64(bytes: &Bytes) -> serde_json::Value {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "base64": BASE64_STANDARD.encode(bytes) }),
+        Some(Err(why)) => {
+            write!(out, ",\"{part}_error\":")?;
+            serde_json::to_writer(out, &why)?;
+        }
+        None => {}
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -88,22 +100,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn binary_data_is_printed_as_base64() {
+    fn a_record_is_one_json_object_with_binary_data_as_base64() {
         let record = Record {
             offset: 7,
             timestamp: 1_760_000_000_000,
             key: Some(Bytes::from_static(&[0xff, 0, 0x80])),
-            value: Some("gr\u{fc}n".into()),
-            headers: vec![("h".into(), Some(Bytes::from_static(&[0xc3])))],
+            value: Some("gr\u{fc}n \"\n".into()),
+            headers: vec![
+                ("h".into(), Some(Bytes::from_static(&[0xc3]))),
+                ("i".into(), None),
+            ],
         };
+        let mut printed = Vec::new();
 
-        let printed = json_of(1, &record);
+        let outcomes = [Some(Err("a \"reason\"".to_owned())), None];
+        write_json(&mut printed, 1, &record, outcomes).expect("it is in memory");
 
-        assert_eq!(printed["key"], json!({ "base64": "/wCA" }));
-        assert_eq!(printed["value"], json!("gr\u{fc}n"));
-        assert_eq!(
-            printed["headers"][0],
-            json!({ "key": "h", "value": { "base64": "ww==" } })
-        );
+        let expected = serde_json::json!({
+            "partition": 1,
+            "offset": 7,
+            "timestamp": 1_760_000_000_000_i64,
+            "key": { "base64": "/wCA" },
+            "key_error": "a \"reason\"",
+            "value": "gr\u{fc}n \"\n",
+            "headers": [
+                { "key": "h", "value": { "base64": "ww==" } },
+                { "key": "i", "value": null },
+            ],
+        });
+        let parsed: serde_json::Value = serde_json::from_slice(&printed).expect("it is JSON");
+        assert_eq!(parsed, expected);
     }
 }
