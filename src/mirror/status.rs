@@ -91,9 +91,8 @@ pub async fn status(net: &dyn Network, timing: &Timing) -> Result<Status, Failur
     match situation {
         Ok(situation) => {
             status.uncopied = situation.uncopied();
-            status
-                .uncopied
-                .retain(|name| status.topics.iter().all(|it| it.name != *name));
+            let listed = BTreeSet::from_iter(status.topics.iter().map(|it| &it.name));
+            status.uncopied.retain(|name| !listed.contains(name));
             clusters.context = context.with_timeout(timing.metadata);
             find_later_writes(clusters.context, &situation, &mut status.topics).await;
             measure(&mut clusters, &situation, &mut status).await;

@@ -25,6 +25,9 @@ const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
 /// The high watermarks, by topic and partition.
 type Ends = BTreeMap<(Arc<str>, i32), i64>;
 
+/// A group's name and offsets, and the cluster on which they count.
+type GroupAt<'a> = (&'a str, &'a Offsets, Side);
+
 impl Readiness<'_> {
     pub(super) async fn assess_clients(
         &mut self,
@@ -66,12 +69,14 @@ impl Readiness<'_> {
         let bytes_max = limits.get(METADATA_LIMIT).and_then(|it| it.parse().ok());
         self.assess_offsets(situation, &groups[0], &ends, bytes_max);
         self.assess_moves(situation, names, &groups);
+        let mut by_topic = readers_by_topic(situation, &groups);
         for name in names {
             if self.found.has_unknown() {
                 return;
             }
+            let readers = by_topic.remove(name).unwrap_or_default();
             let result = self
-                .assess_retention(situation, name, &groups, &listing)
+                .assess_retention(situation, name, readers, &listing)
                 .await;
             self.found.take(topic(name), result);
         }
@@ -209,18 +214,9 @@ impl Readiness<'_> {
         &mut self,
         situation: &Situation,
         name: &Arc<str>,
-        [on_source, on_target]: &[ByGroup; 2],
+        readers: Vec<GroupAt<'_>>,
         listing: &Listing,
     ) -> Result<(), Failure> {
-        let has_moved = |group: &str| has_moved(situation, group, name);
-        let is_copied = |group: &str| situation.state.copied_groups.contains_key(group);
-        let moved = on_target
-            .iter()
-            .filter(|((it, _), _)| has_moved(it) || !is_copied(it));
-        let unmoved = on_source.iter().filter(|((it, _), _)| !has_moved(it));
-        let mut readers = Vec::from_iter(moved.map(|it| (it, Side::Target)));
-        readers.extend(unmoved.map(|it| (it, Side::Source)));
-        readers.retain(|((_, offsets), _)| offsets.keys().any(|it| it.0 == *name));
         let copy = situation.copy(name).ok();
         let is_backup = self.options.keep || copy.as_ref().is_some_and(|it| it.binding.keep);
         if is_backup || self.is_quick && readers.is_empty() {
@@ -236,7 +232,7 @@ impl Readiness<'_> {
             );
             self.found.notes.insert((name.clone(), note));
         }
-        for (((group, _), offsets), side) in readers {
+        for (group, offsets, side) in readers {
             let is_active = listing.groups.get(group).is_some_and(|it| it.has_members);
             for excess in &excesses {
                 let committed = offsets.get(&(name.clone(), excess.route.index));
@@ -260,6 +256,30 @@ impl Readiness<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the groups that have offsets in each topic, on the side where they read it.
+fn readers_by_topic<'a>(
+    situation: &Situation,
+    [on_source, on_target]: &'a [ByGroup; 2],
+) -> BTreeMap<&'a Arc<str>, Vec<GroupAt<'a>>> {
+    let mut readers = BTreeMap::<_, Vec<_>>::new();
+    for (side, groups) in [(Side::Target, on_target), (Side::Source, on_source)] {
+        for ((group, _), offsets) in groups {
+            let is_copied = situation.state.copied_groups.contains_key(group);
+            for name in BTreeSet::from_iter(offsets.keys().map(|it| &it.0)) {
+                let reads_here = match side {
+                    Side::Target => has_moved(situation, group, name) || !is_copied,
+                    Side::Source => !has_moved(situation, group, name),
+                };
+                if reads_here {
+                    let reader = (group.as_str(), offsets, side);
+                    readers.entry(name).or_default().push(reader);
+                }
+            }
+        }
+    }
+    readers
 }
 
 fn has_moved(situation: &Situation, group: &str, name: &str) -> bool {
