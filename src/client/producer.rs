@@ -319,13 +319,13 @@ impl Producer {
             let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
             builder = builder.producer(id, epoch, sequence);
         }
-        let mut headers = Vec::new();
+        let (mut headers, now_ms) = (Vec::new(), wall_time().0);
         for record in records {
             headers.clear();
             let all = self.config.headers.iter().chain(&record.headers);
             headers.extend(all.map(|(key, value)| (key.as_str(), value.as_deref())));
             builder.push(NewRecord {
-                timestamp: record.timestamp_ms.unwrap_or_else(|| wall_time().0),
+                timestamp: record.timestamp_ms.unwrap_or(now_ms),
                 key: record.key.as_deref(),
                 value: record.value.as_deref(),
                 headers: &headers,
