@@ -11,6 +11,7 @@ step commands           rotating  240 alone  python,java,go 'tools print the sam
 step failover           long     5400 last   root,python,java,go,release 'the unavailability after each fault is measured'
 step beside_moves       long     1800 last   python,java,release 'moves and balancing are measured'
 step beside             rotating  120 shared python,java,release 'transactions, compaction and groups can be measured'
+step feature_times      rotating  180 shared python,java 'commits, commands, the HTTP API and a start can be measured'
 
 step_differential() { compare_responses 1; }
 
@@ -114,6 +115,12 @@ step_beside() {
         "$CACHE/venv/bin/python" -B tests/clients/beside.py "$what" --small --rounds 1 \
             --data-dir "$SCRATCH" || return 1
     done
+}
+
+step_feature_times() {
+    local jars
+    jars=$("$TARGET/tests/loadgen" kafka fetch) &&
+        PATH=$CACHE/venv/bin:$PATH operate feature_times "$jars" --rounds 1
 }
 
 step_beside_moves() {
