@@ -36,6 +36,8 @@ pub struct Harness {
     /// Whether the disk keeps up with the writers, so that background work gets far.
     pub is_disk_fast: bool,
     pub sorts: bool,
+    /// Whether truncations often meet a read in flight, such as the cleaner's.
+    pub truncates_during_reads: bool,
     /// Whether an operation on a sorted file has begun or ended since this was last reset.
     pub has_sorter_acted: bool,
     sorted_files: BTreeSet<FileId>,
@@ -123,6 +125,7 @@ impl Harness {
             is_one_busy: random.one_in(2),
             is_disk_fast: random.one_in(2),
             sorts: !random.one_in(3),
+            truncates_during_reads: false,
             has_sorter_acted: false,
             sorted_files: BTreeSet::new(),
             sorter_tickets: BTreeSet::new(),
@@ -334,9 +337,13 @@ impl Harness {
             }
             self.journal.end_turn(self.now, &self.model, &mut ops);
         }
+        let reads = ops.iter().any(|it| matches!(it, DiskOp::Read { .. }));
         for op in ops {
             self.note_if_of_sorter(&op);
             self.disk.submit(self.now.ticks, op);
+        }
+        if self.truncates_during_reads && reads && self.random.one_in(3) {
+            self.truncate();
         }
         self.poll_rewrite();
     }

@@ -80,6 +80,7 @@ struct History {
     /// The number of crash states tested at the end of each incarnation.
     crashes: u64,
     plant: Option<Plant>,
+    truncates_during_reads: bool,
 }
 
 /// The disk, journal and model after recovery from a crash.
@@ -109,6 +110,7 @@ impl History {
             states: 0,
             crashes: CRASHES_PER_INCARNATION,
             plant: None,
+            truncates_during_reads: false,
         }
     }
 
@@ -150,6 +152,7 @@ impl History {
         let ticks = Ticks(START.ticks.0 + incarnation * Wait::seconds(100).0);
         let now = Now { ticks, ..START };
         let mut harness = Harness::new(disk, journal, model, self.random.next_u64(), now);
+        harness.truncates_during_reads = self.truncates_during_reads;
         for _ in 0..self.random.below(1_500) {
             harness.step();
         }
@@ -348,6 +351,7 @@ fn run_seed(seed: u64) -> History {
         seed,
     };
     let mut history = History::with_seed(seed);
+    history.truncates_during_reads = seed.is_multiple_of(3);
     history.run();
     history
 }
@@ -446,7 +450,13 @@ mod planted {
 
     #[test]
     fn a_truncated_entry_that_is_relocated_is_caught() {
-        is_caught_in_a_history("moved row revives a cut entry", CHANGED);
+        const BUG: &str = "moved row revives a cut entry";
+        let _planted = plant(BUG);
+        is_caught(BUG, CHANGED, |seed| {
+            let mut history = History::with_seed(seed);
+            (history.crashes, history.truncates_during_reads) = (2, true);
+            history.run();
+        });
     }
 
     #[test]
