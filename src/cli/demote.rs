@@ -65,7 +65,7 @@ pub fn promote(options: &Demotion, connector: &Connector) -> Result<u8, Failure>
     balance::call(&mut client, BalanceRequest::Promote(node))?;
     match Status::gather(&mut client)?.slow_cause_of(node.broker_id()) {
         None => print_line(format_args!(
-            "Node {} rejoins the ISRs, and may lead again.",
+            "Node {} is not demoted now: it may be in the ISRs, and lead.",
             node.0
         )),
         Some(cause) => print_line(format_args!(

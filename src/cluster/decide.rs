@@ -321,7 +321,7 @@ impl Metadata {
         let configs = self.with_mirror_state(name, None, with_internal_policy(name, configs))?;
         let configs = &self.with_tiering(name, None, configs)?;
         let config = TopicConfig::from_overrides(configs)?;
-        self.check_shard_count(configs)?;
+        self.check_shard_count(name, configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
         let width = Width::of_new(name, &config, partitions);
         let topic = Topic {
@@ -373,7 +373,7 @@ impl Metadata {
             return Err(Refusal::Unchanged);
         }
         let mut config = TopicConfig::from_overrides(configs)?;
-        self.check_shard_count(configs)?;
+        self.check_shard_count(&topic.name, configs)?;
         config.ended_pause = ended_pause;
         let configured = configs.get(MIN_ISR_KEY);
         let minimum = configured.and_then(|configured| configured.trim().parse().ok());

@@ -73,13 +73,20 @@ impl Metadata {
         }
     }
 
-    /// Refuses `shard.count` beside release 0.5.0, which cannot read metadata with that key.
-    pub(super) fn check_shard_count(&self, overrides: &Overrides) -> Result<(), Refusal> {
-        if overrides.contains_key(SHARD_COUNT) && self.has_node_below(MetadataVersion::Release0_6) {
-            let why = format!("{SHARD_COUNT} needs all nodes to run release 0.6 or later");
-            return Err(Refusal::NotPossible { why: why.into() });
-        }
-        Ok(())
+    /// Refuses `shard.count` where it would have no effect, and beside release 0.5.0, which cannot
+    /// read metadata with that key.
+    pub(super) fn check_shard_count(&self, topic: &str, set: &Overrides) -> Result<(), Refusal> {
+        let why = if !set.contains_key(SHARD_COUNT) {
+            return Ok(());
+        } else if INTERNAL_TOPICS.contains(&topic) {
+            "does not apply to internal topics, whose partitions stay on their shards"
+        } else if self.has_node_below(MetadataVersion::Release0_6) {
+            "needs all nodes to run release 0.6 or later"
+        } else {
+            return Ok(());
+        };
+        let why = format!("{SHARD_COUNT} {why}").into();
+        Err(Refusal::NotPossible { why })
     }
 }
 

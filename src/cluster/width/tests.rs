@@ -269,3 +269,13 @@ fn the_key_is_refused_beside_the_last_release() {
 
     assert!(matches!(decided, Err(Refusal::NotPossible { .. })));
 }
+
+#[test]
+fn the_key_is_refused_for_an_internal_topic() {
+    let (mut nodes, name) = (Nodes::new(1, 4), INTERNAL_TOPICS[0]);
+    nodes.create(name, 4, None);
+
+    let refused = nodes.world.metadata.decide(&nodes.set_width(name, 2));
+
+    assert!(matches!(refused, Err(Refusal::NotPossible { why }) if why.contains("internal")));
+}

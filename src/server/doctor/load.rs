@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use thalweg_base::ByteCount;
-
 use super::finding::Finding;
 use super::pacing::sum;
 
@@ -29,7 +27,8 @@ pub(super) fn check_writes(before: &str, after: &str, between: Duration) -> Opti
     let sorting = staged * sorted / sum(after, STAGED)?.max(1) as f64;
     let all = groups + sorting + per_day("thalweg_journal_zeroed_bytes_total")?;
     let found = format!(
-        "the present load writes about {} a day, for {} of records",
+        "the load of the last {} s writes about {} a day, for {} of new or moved records",
+        between.as_secs(),
         rounded(all),
         rounded(staged)
     );
@@ -49,7 +48,7 @@ fn rounded(bytes: f64) -> String {
     match bytes {
         1e12.. => format!("{:.1} TB", bytes / 1e12),
         1e9.. => format!("{:.0} GB", bytes / 1e9),
-        _ => ByteCount(bytes as u64 >> 20 << 20).to_string(),
+        _ => format!("{:.0} MB", bytes / 1e6),
     }
 }
 
@@ -92,7 +91,11 @@ mod tests {
 
         let (padded, full) = (after(40_000_000), after(3_000_000));
 
-        assert!(padded.found.ends_with("1.8 TB a day, for 86 GB of records"));
+        assert!(
+            padded
+                .found
+                .contains("2 s writes about 1.8 TB a day, for 86 GB of")
+        );
         assert!(padded.state == State::Advice && full.state != State::Advice);
         assert!(check_writes(&scrape(9, 9, 9), &scrape(0, 0, 0), SAMPLE_TIME).is_none());
     }

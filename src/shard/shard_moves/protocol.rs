@@ -56,7 +56,9 @@ pub enum MoveError {
 impl std::fmt::Display for MoveError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Obsolete => "a partition was reassigned, deleted, out of sync or damaged",
+            Self::Obsolete | Self::Log(LogError::UnknownPartition) => {
+                "a partition was reassigned, deleted, out of sync or damaged"
+            }
             Self::Stopped => "balancing was turned off, or the topic excluded",
             Self::TooLarge => "the partitions are too large to move together",
             Self::NoSpace => "the disk of the new shard has too little free space",
