@@ -27,8 +27,8 @@ use super::memory::Memory;
 use super::requests::{
     ReadDone, ReadRequest, Replay, RewriteRequest, Rewriting, SearchRequest, Settings, Snapshots,
 };
+use super::scheduler::Tickets;
 use super::scrub::Scrub;
-use super::tickets::Tickets;
 
 /// One shard's journal. Owned by the shard; no method blocks.
 pub struct Journal {

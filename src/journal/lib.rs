@@ -71,7 +71,6 @@ mod scheduler;
 mod scrub;
 mod space;
 mod tailing;
-mod tickets;
 
 mod format;
 mod index;

@@ -22,6 +22,17 @@ use thalweg_runtime::{
     Block, BlockPool, DiskDone, DiskError, DiskOp, DiskOutput, FileId, SharedCounters, Ticket,
 };
 
+/// A generator of unique ids for a journal's disk operations.
+#[derive(Debug, Default)]
+pub(super) struct Tickets(u64);
+
+impl Tickets {
+    pub fn allocate(&mut self) -> Ticket {
+        self.0 += 1;
+        Ticket(self.0)
+    }
+}
+
 /// A read, of which some steps may be done.
 pub struct Read {
     ticket: Ticket,

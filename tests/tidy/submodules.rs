@@ -45,13 +45,13 @@ const LAYERED: &[Layered] = &[
     Layered {
         module: "journal",
         facade: ("Journal", ""),
-        shared: "damage entry error requests scheduler tickets",
+        shared: "damage entry error requests scheduler",
         submodules: &[
             ("sharing", ""),
             ("format", ""),
             ("index", "format"),
             ("files", "format index"),
-            ("write", "format index files"),
+            ("write", "format index files sharing"),
             ("read", "format index"),
             ("recovery", "format index read"),
             ("cleaning", "format index files write read"),

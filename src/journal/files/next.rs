@@ -7,7 +7,7 @@ use crate::error::JournalError;
 use crate::format::group::{Kind, Row, SegmentPosition, UNIT};
 use crate::index::catalog::Tail;
 use crate::requests::Settings;
-use crate::tickets::Tickets;
+use crate::scheduler::Tickets;
 use thalweg_base::limits::JOURNAL_SPACE_WAIT;
 use thalweg_base::{ByteCount, IdMap, Now, Ticks};
 use thalweg_runtime::{

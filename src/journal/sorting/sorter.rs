@@ -16,7 +16,7 @@ use crate::index::scan::SegmentScan;
 use crate::read::reads::Reads;
 use crate::requests::{RECHECK, Reader, SortSettings};
 use crate::scheduler::Read;
-use crate::tickets::Tickets;
+use crate::scheduler::Tickets;
 use crate::write::checkpoint::Round;
 use crate::write::writer::Writer;
 use thalweg_base::{ByteCount, Position, Span, Ticks};

@@ -20,7 +20,7 @@ use crate::entry::Sequence;
 use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
 use crate::format::group::{Row, UNIT};
 use crate::requests::Settings;
-use crate::tickets::Tickets;
+use crate::scheduler::Tickets;
 use thalweg_base::limits::WRITE_BUFFER_BYTES;
 use thalweg_base::{ByteCount, Position, is_planted};
 use thalweg_runtime::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};

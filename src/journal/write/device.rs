@@ -2,7 +2,7 @@
 
 use crate::format::group::UNIT;
 use crate::format::superblock::SUPERBLOCK_FILE;
-use crate::tickets::Tickets;
+use crate::scheduler::Tickets;
 use thalweg_base::limits::JOURNAL_SEAL_WAIT;
 use thalweg_base::{ByteCount, Now, Position, Ticks};
 use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};

@@ -1,5 +1,7 @@
 //! The owner's side of a fetch: reads batches and registers waits for new ones.
 
+pub(super) mod tails;
+
 use crate::message::{FetchPart, FetchedPart, Message, ShardFetch, Wait};
 use crate::timers::Token;
 use crate::turn::Turn;

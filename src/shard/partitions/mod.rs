@@ -21,7 +21,6 @@ mod query;
 mod reads;
 mod refusals;
 pub mod retention;
-mod tails;
 mod tiered;
 mod topic_history;
 pub mod unverified;
@@ -67,7 +66,7 @@ pub struct ReplicaManager {
     settled: Settled,
     acks: Acks,
     reads: Reads,
-    next_reads: tails::NextReads,
+    next_reads: fetch::tails::NextReads,
     #[cfg(feature = "testing")]
     pub fetch_counts: fetch::FetchCounts,
     /// Batches that the journal was too busy for, in order of arrival. While there are any, later

@@ -42,12 +42,10 @@ impl SharePartitionManager {
         for (index, part) in fetch.request.parts.iter().enumerate() {
             let state = self.partitions.get_mut(&fetch.key(index));
             let facts = replicas.partitions.facts(&replicas.journal, part.stream);
-            let Some((partition, facts)) = state.and_then(|it| it.partition()).zip(facts) else {
+            let found = state.and_then(|it| it.partition()).zip(facts);
+            let (Some((partition, facts)), None) = (found, &fetch.replies[index].failed) else {
                 continue;
             };
-            if fetch.replies[index].failed.is_some() {
-                continue;
-            }
             if let Some(start) = replicas.known_log_start(part.stream) {
                 partition.trim(start.0);
             }

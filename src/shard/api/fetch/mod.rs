@@ -246,8 +246,7 @@ impl Shard {
         call.granted = grant;
         // As in Kafka, `min_bytes` is capped at the maximum response size.
         call.bytes_min = call.bytes_min.min(grant);
-        let watch = call.watch();
-        let is_only_one = call.owners.len() == 1;
+        let (watch, is_only_one) = (call.watch(), call.owners.len() == 1);
         let Some(state) = call.owners.get_mut(owner) else {
             return;
         };
@@ -278,12 +277,8 @@ impl Shard {
         call.reserved.resize_part(before, bytes);
         state.is_reading = true;
         call.time_read(&mut self.clients, now);
-        call.note_watched(
-            owner,
-            &parts,
-            &mut self.requests.sessions,
-            &mut self.requests.kept,
-        );
+        let (sessions, kept) = (&mut self.requests.sessions, &mut self.requests.kept);
+        call.note_watched(owner, &parts, sessions, kept);
         let request = ShardFetch {
             parts,
             bytes_max: ByteCount(offer as u64),

@@ -45,7 +45,7 @@ impl Tail {
         self.broker.advance(Span::millis(1));
     }
 
-    fn ask(&mut self) {
+    fn request(&mut self) {
         let parts = [("t", self.near, 0), ("t", self.far, self.position)];
         let request = fetch_of(&parts, WAIT_MS, 1).with_session_id(self.session.0);
         let request = request.with_session_epoch(self.session.1);
@@ -67,14 +67,14 @@ impl Tail {
     }
 
     fn wait_for_one(&mut self) {
-        self.ask();
+        self.request();
         self.produce();
         self.receive();
     }
 
     fn fetch_after(&mut self, appends: usize) {
         (0..appends).for_each(|_| self.produce());
-        self.ask();
+        self.request();
         self.receive();
     }
 

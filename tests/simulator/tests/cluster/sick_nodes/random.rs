@@ -119,8 +119,8 @@ impl Run {
         });
     }
 
-    /// Exceeds the rate that `limit` gives the cluster. When that ends, the slowest node is the last
-    /// to recover.
+    /// Exceeds the rate that `limit` gives the cluster. When that ends, the slowest node is the
+    /// last to recover.
     fn overload(&mut self, limit: fn(&mut Self, u64)) {
         let rate = pick(&mut self.random, &[2_000_000, 8_000_000]);
         limit(self, rate);

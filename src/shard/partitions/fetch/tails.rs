@@ -8,15 +8,15 @@ use thalweg_base::{ByteCount, IdMap};
 use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, WatchToken};
 
-use super::fetch::ReadState;
-use super::{ReplicaManager, watcher_of};
+use super::ReadState;
+use crate::partitions::{ReplicaManager, watcher_of};
 
 /// The most bytes of batches in one `Changed`. For more, two further messages cost little.
 const ATTACHED_BYTES_MAX: ByteCount = ByteCount::kib(64);
 
 /// The read that continues the last one, for each watch that has asked for batches.
 #[derive(Debug, Default)]
-pub(super) struct NextReads(IdMap<WatchToken, IdMap<StreamId, FetchParams>>);
+pub struct NextReads(IdMap<WatchToken, IdMap<StreamId, FetchParams>>);
 
 impl NextReads {
     /// Notes that `read` has reached the end of its partition.
@@ -40,7 +40,7 @@ impl NextReads {
 
 impl ReplicaManager {
     /// Notifies fetch sessions of the watched streams that have changed.
-    pub(super) fn notify_sessions(&mut self, out: &mut Outbox) {
+    pub(in crate::partitions) fn notify_sessions(&mut self, out: &mut Outbox) {
         let mut fired = std::mem::take(&mut self.settled.changed);
         fired.sort_by_key(|(watch, _)| *watch);
         // One append may fire the watches of thousands of consumers.
