@@ -22,7 +22,7 @@
 # Gained   nothing in speed. `tests/run podman` builds the second stage and runs it under Podman.
 #          `tests/run container` builds both stages where an engine can pull their base images. Not
 #          built for arm64 yet.
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
 WORKDIR /source
 COPY . .

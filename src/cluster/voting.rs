@@ -235,7 +235,7 @@ mod tests {
             self.now = self.now + span;
             let follower = |node| Follower {
                 node: NodeId(node),
-                process: Some(7).filter(|_| !self.down.contains(&node)),
+                process: (!self.down.contains(&node)).then_some(7),
                 has_all: true,
             };
             let view = QuorumView {

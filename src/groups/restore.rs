@@ -46,10 +46,10 @@ impl Groups {
                 false
             }
             Change::Group { value, .. } => {
-                classic = value.as_deref().and_then(GroupRecord::decode);
-                if value.is_some() && classic.is_none() {
-                    return false;
-                }
+                classic = match value.as_deref().map(GroupRecord::decode) {
+                    Some(None) => return false,
+                    decoded => decoded.flatten(),
+                };
                 true
             }
             Change::Offset { value, .. } => value.is_some(),

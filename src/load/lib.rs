@@ -65,3 +65,6 @@ pub use replay::Replay;
 pub use run::{Observer, Outcome, Tick, run};
 pub use thalweg_client::Connector;
 pub use window::WindowScope;
+
+// It only selects the features of other dependencies.
+use thalweg_features as _;

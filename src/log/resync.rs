@@ -53,7 +53,7 @@ impl Partitions {
         CompactionState {
             until: compacted.until,
             forgotten: self.forgotten(journal, stream),
-            aborted: Some(aborted).filter(|_| !self.damage.is_incomplete(stream)),
+            aborted: (!self.damage.is_incomplete(stream)).then_some(aborted),
         }
     }
 

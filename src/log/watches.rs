@@ -13,7 +13,7 @@ use thalweg_journal::StreamId;
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     /// The watches of each stream; streams without any are left out.
-    by_stream: StreamMap<SmallVec<[WatchToken; 4]>>,
+    by_stream: StreamMap<SmallVec<WatchToken, 4>>,
     by_token: NumberMap<WatchToken, StreamMap<()>>,
     /// Fired watches that the caller has not taken yet.
     changed: Vec<(WatchToken, StreamId)>,

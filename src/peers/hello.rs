@@ -2,7 +2,7 @@
 //! both nonces. This rejects unknown nodes. Only a proof of a `Transcript`, which also covers a TLS
 //! session, protects against an on-path attacker.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::config::ClusterConfig;

@@ -49,7 +49,7 @@ impl SharedCounter {
     /// Subtracts as much of `amount` as is possible without going below 0, and returns that part.
     pub fn take(&self, amount: i64) -> i64 {
         let rest = |value: i64| (value > 0).then(|| value - value.min(amount));
-        let before = (self.0.0).fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest);
+        let before = (self.0.0).try_update(Ordering::Relaxed, Ordering::Relaxed, rest);
         before.map_or(0, |value| value.min(amount))
     }
 }

@@ -156,9 +156,6 @@ pub fn end_with_closed_pipe() {
 /// How long the allocator retains freed memory before returning it to the kernel.
 pub(super) const FREED_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
-/// `mi_option_purge_delay`, which the bindings leave out.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-
 /// Raises the allocator's purge delay from its default of a second, since refaulting pages is
 /// expensive (see `prefault`). With 100 producers of 1 KiB batches on the reference machine, the
 /// p99.9 fell from 88-175 to 49-72 ms (three runs each).
@@ -168,7 +165,12 @@ pub fn keep_freed_memory() {
 
 fn set_purge_delay(wait: Duration) {
     // SAFETY: this is a mimalloc option that accepts any value.
-    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, wait.as_millis() as i64) };
+    unsafe {
+        libmimalloc_sys::mi_option_set(
+            libmimalloc_sys::mi_option_purge_delay,
+            wait.as_millis() as i64,
+        )
+    };
 }
 
 /// Leaves purging to `purge_freed`. Otherwise any allocation may purge, and stall its core for up

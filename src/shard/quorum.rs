@@ -424,7 +424,7 @@ fn change_voters(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks)
         let reached = quorum.match_index(node);
         seen.push(Follower {
             node,
-            process: Some(contact.process).filter(|_| is_alive && contact.has_quorum),
+            process: (is_alive && contact.has_quorum).then_some(contact.process),
             has_all: reached.is_some_and(|it| it > 0 && it + 10 >= quorum.last()),
         });
     }

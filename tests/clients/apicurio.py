@@ -17,7 +17,7 @@ BY_TOPIC = {"subject.name.strategy": topic_subject_name_strategy}
 class Registry:
     """One process, whose log is a file of the folder. It stores in Kafka, or else in memory."""
 
-    def __init__(self, folder, program, java, bootstrap=None):
+    def __init__(self, folder, program, bootstrap=None):
         port = free_port()
         self.log = Path(folder, f"registry-{port}.log")
         settings = {"quarkus.http.host": "127.0.0.1", "quarkus.http.port": port,
@@ -28,7 +28,7 @@ class Registry:
                 "apicurio.kafkasql.bootstrap.servers": bootstrap,
                 "apicurio.kafkasql.consumer.poll.timeout": 500}  # it waits for empty topics
         self.process = spawn(
-            [java, "-Xmx512m", "-XX:TieredStopAtLevel=1",
+            ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1",
              *(f"-D{name}={value}" for name, value in settings.items()),
              "-jar", Path(program, "quarkus-run.jar")], self.log, cwd=folder)
         self.address = f"http://127.0.0.1:{port}/apis/ccompat/v7"

@@ -1,6 +1,6 @@
 """`thalweg consume` and the console decode what Confluent's serializers write.
 
-decoding.py THALWEG FOLDER JAVA    (FOLDER has Apicurio Registry, which needs Java 21)
+decoding.py THALWEG FOLDER    (FOLDER has Apicurio Registry)
 
 Schemas and values are random, from THALWEG_FUZZ_SEED. fastavro and Google's protobuf say what the
 bytes mean.
@@ -48,7 +48,7 @@ SCHEMAS = 25
 RECORDS = 20
 LOGIN = "reader:hunter2/@"
 UNAVAILABLE, CONFIG = 69, 78
-thalweg, program, java = sys.argv[1:4]
+thalweg, program = sys.argv[1:3]
 bootstrap, console = (f"127.0.0.1:{free_port()}" for _ in range(2))
 
 
@@ -274,7 +274,7 @@ def main():
     seed = int(os.environ.get("THALWEG_FUZZ_SEED", "1"))
     print(f"decoding: THALWEG_FUZZ_SEED={seed}", flush=True)
     with tempfile.TemporaryDirectory(prefix="thalweg-decoding.") as folder, ExitStack() as stack:
-        registry = Registry(folder, program, java)
+        registry = Registry(folder, program)
         stack.callback(registry.kill)
         try:
             check(Random(seed), Path(folder), registry, stack)

@@ -1,6 +1,6 @@
 """A schema registry that keeps its schemas in a topic, killed and replaced by an empty one.
 
-registry.py BOOTSTRAP FOLDER JAVA    (FOLDER has Apicurio Registry, which needs Java 21)
+registry.py BOOTSTRAP FOLDER    (FOLDER has Apicurio Registry)
 
 Records are written with Avro and Confluent's client. The registry's own database is in its memory, so
 the one that follows knows only what the topic says: with that, every record is read.
@@ -24,7 +24,7 @@ from workers import tell
 
 TOPIC = "readings"
 RECORDS = 500
-bootstrap, program, java = sys.argv[1:4]
+bootstrap, program = sys.argv[1:3]
 
 
 def schema(*more):
@@ -65,7 +65,7 @@ def read(registry, count):
 
 
 def keep_schemas(folder, registries):
-    registries.append(Registry(folder, program, java, bootstrap))
+    registries.append(Registry(folder, program, bootstrap))
     first, = registries
     wait_for("the registry is ready", lambda: first.subjects() is not None)
     old = [{"sensor": f"s{number}", "celsius": number / 4} for number in range(RECORDS)]
@@ -74,7 +74,7 @@ def keep_schemas(folder, registries):
     known = first.client.get_latest_version(subject).schema_id
     first.kill()
 
-    registries.append(Registry(folder, program, java, bootstrap))
+    registries.append(Registry(folder, program, bootstrap))
     second = registries[1]
     # It answers before it has read the topic.
     wait_for("the next registry knows of the schema", lambda: subject in (second.subjects() or []))

@@ -20,6 +20,7 @@ import subprocess
 import time
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Self
 from urllib.parse import quote
 
 from harness import TIMEOUT_S, Cluster, assert_running, free_ports, spawn, wait_for
@@ -57,7 +58,7 @@ class Minio:
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         self.process: Process | None = None
 
-    def __enter__(self) -> Minio:  # noqa: PYI034 (Python 3.10 lacks Self)
+    def __enter__(self) -> Self:
         try:
             self.start()
             self.create_bucket(BUCKET)

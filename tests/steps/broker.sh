@@ -72,7 +72,7 @@ end_broker() {
 # connection of a concurrent step takes one before the broker binds it. A bound UDP port is the lock
 # of a test whose node is not running at the moment; see harness/processes.py in tests/nodes.
 free_port() {
-    /usr/bin/python3 -c '
+    python3 -c '
 import random, socket
 for _ in range(500):
     held = []

@@ -24,16 +24,12 @@ java_streams() { java_program Streams "$1" classic; }
 step_debezium() { BROKER_LIVES=12 with_broker $(debezium); }
 
 step_registry() {
-    local java
-    java=$(java_21) || return
     # shellcheck disable=SC2046
-    BROKER_LIVES=12 with_broker $(registry "$java")
+    BROKER_LIVES=12 with_broker $(registry)
 }
 
 step_decoding() {
-    local java
-    java=$(java_21) || return
-    $APPLICATION tests/clients/decoding.py "$TARGET/tests/thalweg" "$APPLICATIONS/registry" "$java"
+    $APPLICATION tests/clients/decoding.py "$TARGET/tests/thalweg" "$APPLICATIONS/registry"
 }
 
 copiers() { # address
@@ -47,17 +43,16 @@ distributed() { echo "$APPLICATION tests/clients/distributed.py {} $TOOL_JARS"; 
 
 debezium() { echo "$APPLICATION tests/clients/debezium.py {} $TOOL_JARS $APPLICATIONS/plugins"; }
 
-registry() { echo "$APPLICATION tests/clients/registry.py {} $APPLICATIONS/registry $1"; }
+registry() { echo "$APPLICATION tests/clients/registry.py {} $APPLICATIONS/registry"; }
 
 APPLICATION="timeout -k 9 300 $CACHE/venv/bin/python -B"
 
 # As many at a time as two cores can serve; Streams by both protocols.
 step_applications() {
-    local java adder
-    java=$(java_21) || return
+    local adder
     adder="timeout -k 9 300 java -Xmx256m -XX:TieredStopAtLevel=1"
     adder+=" -cp $TARGET/tests/java:$TOOL_JARS/*:$APPLICATIONS/* Streams {}"
-    outlive "$(distributed)" "$(debezium)" "$(registry "$java")" &&
+    outlive "$(distributed)" "$(debezium)" "$(registry)" &&
         outlive "$adder classic" "$adder streams"
 }
 
@@ -71,15 +66,4 @@ outlive() { # commands: three nodes are killed under them, which forget what the
         "$TARGET/tests/thalweg-faults" "$@" && return
     log_ends "$SCRATCH"/outlived/*.log
     return 1
-}
-
-java_21() { # the registry needs it, and Debian 12 has 17
-    local own=$CACHE/java-21/bin/java
-    if java --version 2>/dev/null | awk 'NR == 1 { exit !(int($2) >= 21) }'; then
-        own=java
-    elif [ ! -x "$own" ]; then
-        have micromamba || skip 'needs Java 21, or micromamba to install it' || return
-        twice micromamba create -y -q -p "$CACHE/java-21" -c conda-forge 'openjdk>=21' >&2 || return 1
-    fi
-    echo "$own"
 }

@@ -9,7 +9,7 @@ step testcontainers rotating 220 shared root,python,java,go,kafkajs "Testcontain
 after testcontainers podman
 
 BASE_IMAGE=$CACHE/debian-12.tar
-ENGINE_TOOLS=$CACHE/engine-tools-1 # Compose, and the Node.js that Testcontainers needs
+ENGINE_TOOLS=$CACHE/engine-tools-2 # Compose
 TESTCONTAINERS=$CACHE/testcontainers-1
 
 step_podman() {
@@ -19,7 +19,6 @@ step_podman() {
 }
 
 step_testcontainers() {
-    have micromamba || skip 'needs micromamba to install Node.js 22' || return
     together '' install_engine install_testcontainers build_testcontainers_go || return 1
     TESTCONTAINERS=$TESTCONTAINERS CLIENTS=$TARGET/tests TOOL_JARS=$TOOL_JARS \
         KAFKAJS=$CACHE/kafkajs in_engine testcontainers
@@ -53,20 +52,19 @@ install_engine() {
 install_engine_tools() {
     [ ! -e "$ENGINE_TOOLS/installed" ] || return 0
     rm -rf "$ENGINE_TOOLS"
-    twice micromamba create -y -q -p "$ENGINE_TOOLS" -c conda-forge docker-compose=5.5 nodejs=22 &&
+    twice micromamba create -y -q -p "$ENGINE_TOOLS" -c conda-forge docker-compose=5.5 &&
         touch "$ENGINE_TOOLS/installed"
 }
 
 # Python's module imports `packaging` without depending on it.
 install_testcontainers() {
     local to=$TESTCONTAINERS.part
-    install_engine_tools || return 1
     [ ! -d "$TESTCONTAINERS" ] || return 0
     rm -rf "$to"
     maven_copy tests/engine/drivers/pom.xml "$to/java" &&
         twice "$CACHE/venv/bin/pip" install -q --target "$to/python" testcontainers==4.15.0 \
             packaging &&
-        PATH=$ENGINE_TOOLS/bin:$PATH twice npm install --prefix "$to/node" --no-audit --no-fund \
+        twice npm install --prefix "$to/node" --no-audit --no-fund \
             --ignore-scripts @testcontainers/kafka@12.2.0 &&
         mv "$to" "$TESTCONTAINERS"
 }

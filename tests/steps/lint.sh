@@ -65,7 +65,7 @@ step_js_lint() {
 }
 
 run_eslint() { # the folder of its config, and what to check
-    NODE_PATH=$CACHE/eslint/node_modules "$CACHE/eslint/node_modules/.bin/eslint" \
+    NODE_PATH=$ESLINT/node_modules "$ESLINT/node_modules/.bin/eslint" \
         --config "$1/eslint.config.js" "${@:2}"
 }
 

@@ -24,12 +24,13 @@ is_available() { # a need of a step
     case $1 in
         root) is_root ;;
         release) cmp -s "$TARGET"/{release,tests}/thalweg ;;
-        python) "$CACHE/venv/bin/python" -c \
+        python) grep -qs "^version = $(<.python-version)\." "$CACHE/venv/pyvenv.cfg" &&
+            "$CACHE/venv/bin/python" -c \
             'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
         pytest) [ -x "$CACHE/venv/bin/pytest" ] ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
-        eslint) [ -d "$CACHE/eslint" ] && have node ;;
+        eslint) [ -d "$ESLINT" ] && have node ;;
         browser_tools) cmp -s tests/browser/package.json "$CACHE/browser/package.json" ;;
         chromium) have "${CHROMIUM:-chromium}" ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
@@ -46,17 +47,14 @@ step_tools() {
 }
 
 step_basic_clients() {
-    local venv=()
-    has_venv || venv=(ensurepip:python3-venv)
-    install kcat "${venv[@]}" || [ $? = "$SKIP" ] || return 1
+    install kcat || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" && install_python
 }
 
 step_packages() {
     install shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl nft:nftables \
-        javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
-        return 1
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl nft:nftables ||
+        [ $? = "$SKIP" ] || return 1
     is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
     install_prometheus || [ $? = "$SKIP" ] || return 1
@@ -83,14 +81,12 @@ apt_get() {
     twice flock "$STEP_DIRECTORY/../apt.lock" env DEBIAN_FRONTEND=noninteractive apt-get -q "$@"
 }
 
-has_venv() { /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; }
-
 install_python() {
-    has_venv || return 0
+    have python3 || return 0
     if ! is_available python; then
-        /usr/bin/python3 -m venv --clear "$CACHE/venv" || return 1
-        twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.6' \
-            'kafka-python>=3.0' 'aiokafka>=0.12' || return 1
+        python3 -m venv --clear "$CACHE/venv" || return 1
+        twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.16' \
+            'kafka-python>=3.0' 'aiokafka>=0.15' || return 1
     fi
     "$CACHE/venv/bin/python" -c 'import google.protobuf, jsonschema' 2>/dev/null ||
         twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[json,protobuf]' || return 1
@@ -134,41 +130,20 @@ npm_install() { # what the package.json in a folder lists, to a folder
 
 install_eslint() {
     have npm && ! is_available eslint || return 0
-    rm -rf "$CACHE/eslint.part"
-    twice npm install --prefix "$CACHE/eslint.part" --no-audit --no-fund --ignore-scripts \
-        eslint@9 @eslint/js@9 globals@15 && mv "$CACHE/eslint.part" "$CACHE/eslint"
+    rm -rf "$ESLINT.part"
+    twice npm install --prefix "$ESLINT.part" --no-audit --no-fund --ignore-scripts \
+        eslint@10 @eslint/js@10 globals@17 && mv "$ESLINT.part" "$ESLINT"
 }
 
-# Go's clients need its newest version, and a distribution has an older one. That gets the newest as
-# it gets any module, but before 1.21 it would not unpack it by itself.
-GO_VERSION=1.26.8
-
-install_go() {
-    local to=$CACHE/go-$GO_VERSION system=linux-amd64 from file
-    have go || return 0
-    [ "$(uname -m)" != aarch64 ] || system=linux-arm64
-    if [ ! -d "$to" ] && ! is_at_least go1.26.0 "$(go env GOVERSION)"; then
-        from=golang.org/toolchain@v0.0.1-go$GO_VERSION.$system
-        twice go_tool mod download "$from" && rm -rf "$to.part" || return 1
-        cp -r "$CACHE/go/modules/$from" "$to.part" && chmod -R u+w "$to.part" || return 1
-        chmod -R a+x "$to.part/bin" "$to.part/pkg/tool" || return 1
-        for file in src src/cmd; do
-            mv "$to.part/$file/_go.mod" "$to.part/$file/go.mod" || return 1
-        done
-        mv "$to.part" "$to" || return 1
-    fi
-    (cd tests/clients/go && twice go_tool mod download)
-}
+install_go() { ! have go || (cd tests/clients/go && twice go_tool mod download); }
 
 # Go's modules in the cache, at the versions of go.sum, by the Go that is there.
 go_tool() { with_go go "$@"; }
 
 with_go() { # a command that calls `go`
     GOTOOLCHAIN=local GOFLAGS='-modcacherw -buildvcs=false' GOMODCACHE=$CACHE/go/modules \
-        GOCACHE=$CACHE/go/build PATH=$CACHE/go-$GO_VERSION/bin:$PATH "$@"
+        GOCACHE=$CACHE/go/build "$@"
 }
-
-is_at_least() { printf '%s\n' "$@" | sort -VC; } # the version, what is there
 
 maven_copy() { # what a pom depends on, to a folder
     twice mvn -q -B -C -f "$1" dependency:copy-dependencies -DincludeScope=runtime \

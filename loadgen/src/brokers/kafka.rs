@@ -17,7 +17,7 @@ use crate::security::{Certificates, ClientProperties};
 
 /// An arbitrary cluster id: 16 bytes in Kafka's base64.
 const CLUSTER_ID: &str = "dGhhbHdlZy1yaXZhbC0xMA";
-const JAVA_NEEDED: &str = "Java is needed to run Kafka: install a Java 17 runtime";
+const JAVA_NEEDED: &str = "Java is needed to run Kafka: install a Java 25 runtime";
 
 /// The JVM flags of `kafka-run-class.sh`.
 const JAVA_FLAGS: [&str; 6] = [

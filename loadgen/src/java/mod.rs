@@ -144,7 +144,7 @@ fn run_java(arguments: &[String], observer: &mut RunObserver<'_>) -> Result<Outp
         .args(arguments);
     fs::write(&source, SOURCE).map_err(|error| format!("{}: {error}", source.display()))?;
     let ran = run(&mut command, observer);
-    ran.map_err(|error| format!("the Java client, which needs a JDK 17, failed: {error}"))
+    ran.map_err(|error| format!("the Java client, which needs a JDK 25, failed: {error}"))
 }
 
 /// Starts a client and reads its events until it exits, which it does by its own deadlines.

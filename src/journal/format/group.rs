@@ -358,7 +358,7 @@ pub fn rows(header: &Header, group: &[u8]) -> Option<Vec<(Row, u32)>> {
 pub fn rows_in(header: &Header, table: &[u8]) -> Option<Vec<(Row, u32)>> {
     let mut at = HEADER_BYTES as u32;
     let mut rows = Vec::with_capacity(header.rows as usize);
-    for bytes in table.chunks_exact(ROW_BYTES) {
+    for bytes in table.as_chunks::<ROW_BYTES>().0 {
         let row = Row::read(bytes)?;
         rows.push((row, at));
         at = at

@@ -316,7 +316,7 @@ impl PageCache {
 
     /// Caches the valid pages among the `bytes` of a batch. Returns whether it has all of them now.
     pub fn insert(&mut self, incarnation: u64, batch: PageBatch, bytes: &Bytes) -> bool {
-        for (page, content) in batch.pages().zip(bytes.chunks_exact(UNIT)) {
+        for (page, content) in batch.pages().zip(bytes.as_chunks::<UNIT>().0) {
             let id = PageId {
                 page,
                 ..batch.first

@@ -105,7 +105,12 @@ fn read_part(bytes: &mut &[u8]) -> Option<Part> {
     let older = match older.split_at_checked(8) {
         Some((lowest, bits)) => Some(Box::new(Segments {
             lowest: u32::try_from(get_u64(lowest, 0)).ok()?,
-            bits: bits.chunks_exact(8).map(|word| get_u64(word, 0)).collect(),
+            bits: bits
+                .as_chunks::<8>()
+                .0
+                .iter()
+                .map(|word| get_u64(word, 0))
+                .collect(),
         })),
         None => None,
     };
@@ -224,16 +229,16 @@ pub fn freed_file_max(table: &Row) -> Option<u32> {
 
 /// Reads the quarantined files from a table of segments.
 pub fn read_quarantined(payload: &[u8]) -> Quarantined {
-    let records = payload.chunks_exact(SEGMENT_BYTES);
+    let records = payload.as_chunks::<SEGMENT_BYTES>().0.iter();
     let pairs = records.clone().zip(records.skip(1));
-    let replaced = pairs.take_while(|(one, next)| get_u32(one, 0) == get_u32(next, 0));
+    let replaced = pairs.take_while(|(one, next)| get_u32(*one, 0) == get_u32(*next, 0));
     let files = replaced.map(|(bytes, _)| (FileId(get_u32(bytes, 4)), get_u32(bytes, 8)));
     files.collect()
 }
 
 /// Reads a table of segments. Of several records with one number, the last counts.
 pub fn read_table(payload: &[u8]) -> BTreeMap<u32, SavedSegment> {
-    let segments = payload.chunks_exact(SEGMENT_BYTES).map(|bytes| {
+    let segments = payload.as_chunks::<SEGMENT_BYTES>().0.iter().map(|bytes| {
         let footer = Footer::plain(get_u32(bytes, 20), get_u32(bytes, 24), get_u32(bytes, 28));
         let segment = SavedSegment {
             number: get_u32(bytes, 0),

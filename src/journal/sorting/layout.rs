@@ -306,7 +306,7 @@ impl Layout {
         self.first_page = end;
         let length = (end - first) as usize * UNIT;
         let mut block = pool.take(ByteCount(length as u64));
-        for (page, bytes) in (first..end).zip(self.pages.chunks_exact_mut(UNIT)) {
+        for (page, bytes) in (first..end).zip(self.pages.as_chunks_mut::<UNIT>().0) {
             let segment = header.segment;
             seal_page(bytes, header.incarnation, PageId { segment, page }, footer);
             block.append(bytes);

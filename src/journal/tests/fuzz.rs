@@ -216,7 +216,7 @@ fn pages(random: &mut Random) -> Vec<u8> {
 }
 
 fn seal_pages(bytes: &mut [u8]) {
-    for (number, page) in bytes.chunks_exact_mut(UNIT).enumerate() {
+    for (number, page) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().enumerate() {
         let page_number = PAGE.page + number as u32;
         let id = PageId {
             page: page_number,
@@ -254,7 +254,7 @@ fn read_pages(bytes: &[u8]) -> bool {
         ..PAGE
     };
     let rows = cache.get(second).map(|page| {
-        let mut rows = page[64..].chunks_exact(FOOTER_ROW_BYTES);
+        let mut rows = page[64..].as_chunks::<FOOTER_ROW_BYTES>().0.iter();
         rows.all(|bytes| RowRecord::read(bytes).is_some_and(|read| read.row.end() >= Index(0)))
     });
     is_whole && rows == Some(true)

@@ -19,8 +19,8 @@ pub type Page = Arc<[u8]>;
 /// Returns the stored form of a whole page.
 fn trimmed(page: &[u8]) -> Page {
     const STEP_BYTES: usize = 256;
-    let mut steps = page.chunks_exact(STEP_BYTES);
-    let last = steps.rposition(|step| step != [0; STEP_BYTES]);
+    let mut steps = page.as_chunks::<STEP_BYTES>().0.iter();
+    let last = steps.rposition(|step| *step != [0; STEP_BYTES]);
     page[..last.map_or(0, |last| (last + 1) * STEP_BYTES)].into()
 }
 

@@ -91,7 +91,7 @@ fn add_to(committed: &mut Committed, bytes: &[u8]) {
     let Some((&VERSION, rows)) = bytes.split_first() else {
         return;
     };
-    for row in rows.chunks_exact(ROW_BYTES) {
+    for row in rows.as_chunks::<ROW_BYTES>().0 {
         let number = |at: usize| {
             let bytes = row[at..at + 8].try_into();
             u64::from_le_bytes(bytes.expect("eight bytes"))

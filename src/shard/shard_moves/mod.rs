@@ -166,7 +166,7 @@ impl Shard {
         };
         let is_running = self.lifecycle.stopping.is_none() && self.metadata.failed.is_empty();
         let may_move = is_possible && is_running && settings.is_enabled != Some(false);
-        let image = Some(image).filter(|_| may_move);
+        let image = may_move.then_some(image);
         match scheduler.next(self.config.node, image, &settings, &mut self.turn) {
             Next::Wait => {}
             Next::Start(job) => {

@@ -4,7 +4,7 @@
 use std::num::NonZeroU32;
 
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use ring::{digest, pbkdf2};
 
 use super::{OrDamaged, StoreError, utf16};
@@ -89,10 +89,10 @@ pub fn unsupported(oid: &str) -> StoreError {
 
 fn decrypt_cbc<C>(key: &[u8], iv: &[u8], mut data: Vec<u8>) -> Option<Vec<u8>>
 where
-    C: BlockCipher + BlockDecryptMut + KeyInit,
+    C: BlockCipherDecrypt + KeyInit,
 {
     let cipher = cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?;
-    let length = cipher.decrypt_padded_mut::<Pkcs7>(&mut data).ok()?.len();
+    let length = cipher.decrypt_padded::<Pkcs7>(&mut data).ok()?.len();
     data.truncate(length);
     Some(data)
 }

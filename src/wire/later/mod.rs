@@ -1,5 +1,5 @@
-//! Versions that Kafka got after the crate's messages were written. A request is converted to the
-//! version before, and its response back.
+//! Versions that differ little from the one before. A request is converted to that version, and its
+//! response back, so that the guard and the handlers know one layout less.
 //!
 //! | version | what is new |
 //! |---|---|

@@ -318,8 +318,8 @@ fn start(mut command: Command, dir: &Path, name: &str, spec: &NodeSpec) -> Resul
 fn allocate_nodes(shape: Shape) -> Result<Vec<NodeSpec>, String> {
     let count = if shape == Shape::Cluster { 3 } else { 1 };
     let addresses = free_ports(3 * count).map_err(|error| format!("free ports: {error}"))?;
-    let nodes = addresses.chunks_exact(3).zip(1..);
-    let spec = |(ports, number): (&[SocketAddr], usize)| NodeSpec {
+    let nodes = addresses.as_chunks::<3>().0.iter().zip(1..);
+    let spec = |(ports, number): (&[SocketAddr; 3], usize)| NodeSpec {
         id: number * ID_STEP,
         clients: ports[0],
         peers: ports[1],

@@ -11,14 +11,10 @@ import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Self
 
 from .processes import Command, Process, assert_running, free_ports, spawn
 from .waiting import TIMEOUT_S, T, wait_for
-
-# The default tier also runs on Python 3.10, which lacks Self.
-if TYPE_CHECKING:
-    from typing import Self
 
 
 class Cluster:

@@ -13,3 +13,6 @@
 pub mod broker;
 pub mod clients;
 pub mod cluster;
+
+// It only selects the features of other dependencies.
+use thalweg_features as _;

@@ -51,7 +51,7 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
     if let Some(index) = memchr::memchr(*text.get(1)?, b"\"'\\/bfnrt") {
         return Some((b"\"'\\/\x08\x0c\n\r\t"[index].into(), 2));
     }
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let digits = std::str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?;
         u16::from_str_radix(digits, 16).ok()
     });

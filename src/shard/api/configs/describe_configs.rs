@@ -173,11 +173,9 @@ fn refusal(resources: &[DescribeConfigsResource]) -> Option<ApiError> {
         |entry: &DescribeConfigsResource| ResourceKind::from_wire(entry.resource_type).is_none();
     let message = if resources.len() > DESCRIBED_RESOURCES_MAX {
         format!("the request names more than {DESCRIBED_RESOURCES_MAX} resources")
-    } else if let Some(entry) = resources.iter().find(|entry| unknown(entry)) {
-        let kind = entry.resource_type;
-        format!("unknown resource type {kind}: topics are 2, brokers 4, groups 32")
     } else {
-        return None;
+        let kind = resources.iter().find(|entry| unknown(entry))?.resource_type;
+        format!("unknown resource type {kind}: topics are 2, brokers 4, groups 32")
     };
     Some(invalid_request(message))
 }

@@ -73,7 +73,7 @@ pub struct FetchCall {
     /// The kept fetch whose watches a sessionless fetch uses instead of waits.
     pub kept: Option<KeptId>,
     /// The partitions of `kept` that have changed since they were added.
-    pub changed: SmallVec<[(ShardId, FetchPart); 1]>,
+    pub changed: SmallVec<(ShardId, FetchPart), 1>,
 }
 
 /// The progress of one fetch through the partitions of its session.

@@ -256,7 +256,7 @@ impl Shard {
         if from != self.id && !session.calls.is_empty() {
             self.requests.tails.begin(id.0);
         }
-        for token in SmallVec::<[Token; 2]>::from_slice(&session.calls) {
+        for token in SmallVec::<Token, 2>::from(&session.calls[..]) {
             self.reread_changed(token, &changed);
         }
     }

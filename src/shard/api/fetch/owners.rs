@@ -84,7 +84,7 @@ impl Owners {
     }
 
     /// Returns the owners that have partitions to read. They divide what is left of `max_bytes`.
-    pub fn begin_round(&mut self) -> SmallVec<[ShardId; 8]> {
+    pub fn begin_round(&mut self) -> SmallVec<ShardId, 8> {
         let round_parts = self.values().map(OwnerFetch::slice_length).sum();
         let mut readers = SmallVec::new();
         for (owner, state) in self.0.iter_mut().filter(|it| it.1.has_unsent()) {

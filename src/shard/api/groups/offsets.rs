@@ -90,7 +90,7 @@ impl Shard {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: request.group_instance_id.as_ref().map(owned),
-            generation: request.generation_id,
+            generation: request.generation_id_or_member_epoch,
         };
         let routed = GroupRequest::Commit(CommitRequest {
             member,

@@ -248,14 +248,14 @@ fn commits(run: &mut Run, version: i16) -> Outcome {
             .with_topics(vec![topic]);
         match version {
             ..3 => request,
-            _ => request.with_generation_id(-1),
+            _ => request.with_generation_id_or_member_epoch(-1),
         }
     };
     run.call("an offset", &commit(0), version)?;
     run.call("unknown partition", &commit(7), version)?;
     if version >= 3 {
         let of_nobody = commit(0)
-            .with_generation_id(3)
+            .with_generation_id_or_member_epoch(3)
             .with_member_id("nobody".into());
         run.call("of no member", &of_nobody, version)?;
     }

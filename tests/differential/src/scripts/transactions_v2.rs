@@ -142,14 +142,14 @@ fn joining(run: &mut Run, version: i16) -> Outcome {
             .with_group_id(group.clone())
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic])
     };
     run.call("not added", &commit(&producer, 0), 4)?;
     run.call("an offset", &commit(&producer, 0), version)?;
     run.call("unknown partition", &commit(&producer, 7), version)?;
     let of_nobody = commit(&producer, 0)
-        .with_generation_id(3)
+        .with_generation_id_or_member_epoch(3)
         .with_member_id("nobody".into());
     run.call("of no member", &of_nobody, version)?;
     let late = commit(&producer, 0);

@@ -162,7 +162,7 @@ impl Producer {
             .with_producer_epoch(self.epoch)
             .with_member_id(commit.member_id.clone())
             .with_group_instance_id(commit.instance_id.clone())
-            .with_generation_id(commit.epoch)
+            .with_generation_id_or_member_epoch(commit.epoch)
             .with_topics(vec![topic]);
         let (code, _) = client.call_retrying(&request, version, |response| {
             let partitions = response.topics.iter().flat_map(|it| &it.partitions);

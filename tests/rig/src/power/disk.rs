@@ -123,7 +123,7 @@ impl VolatileDisk {
         };
         let mut random = Random::with_seed(seed);
         for (number, block) in pending {
-            for (index, sector) in block.chunks_exact(SECTOR).enumerate() {
+            for (index, sector) in block.as_chunks::<SECTOR>().0.iter().enumerate() {
                 if random.below(2) == 0 {
                     let offset = number * BLOCK as u64 + (index * SECTOR) as u64;
                     self.medium.write_all_at(sector, offset)?;

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use fuser::{
     Config, Errno, FileAttr, FileHandle, FileType, Filesystem, Generation, INodeNo, LockOwner,
     MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry, ReplyWrite, Request,
-    Session, TimeOrNow, WriteFlags,
+    Session, SetAttr, WriteFlags,
 };
 
 use super::disk::{Cut, VolatileDisk};
@@ -114,18 +114,9 @@ impl Filesystem for OneFile {
         &self,
         _: &Request,
         inode: INodeNo,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<std::time::SystemTime>,
+        _: SetAttr,
         _: Option<FileHandle>,
-        _: Option<std::time::SystemTime>,
-        _: Option<std::time::SystemTime>,
-        _: Option<std::time::SystemTime>,
-        _: Option<fuser::BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         match self.attributes(inode) {

@@ -21,6 +21,6 @@ pub fn commit_of(
         .with_group_id(GroupId(text("g")))
         .with_producer_id(producer.into())
         .with_producer_epoch(epoch)
-        .with_generation_id(-1)
+        .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic])
 }

@@ -302,7 +302,7 @@ fn commit_offsets(producer: &Producer, broker: &mut Broker) -> i16 {
         .with_group_id(GroupId(text("g")))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
-        .with_generation_id(-1)
+        .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     broker.call(producer.socket, &request, 5).topics[0].partitions[0].error_code
 }

@@ -211,7 +211,7 @@ impl World {
                 // The state was set within the step before it was seen.
                 let seen = [now, since][usize::from(before == MirrorState::ReadOnly)];
                 let cutoff = Ticks(seen.0 - STEP.0);
-                topic.complete_before[site] = Some(cutoff).filter(|_| !is_forced);
+                topic.complete_before[site] = (!is_forced).then_some(cutoff);
             }
             self.event("topic state", format_args!("{name} on {site}: {state:?}"));
         }

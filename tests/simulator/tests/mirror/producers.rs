@@ -365,7 +365,7 @@ fn draw_contents(world: &mut World, topic: &str) -> Vec<(u16, Option<usize>)> {
         let is_deleted = topic == KEYS && random.one_in(3);
         (
             oldest + random.below(5) as u16,
-            Some(padding).filter(|_| !is_deleted),
+            (!is_deleted).then_some(padding),
         )
     };
     let count = 1 + oldest as usize % 3;

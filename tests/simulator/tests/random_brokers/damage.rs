@@ -220,7 +220,7 @@ fn group_at(bytes: &[u8], from: usize, at: u64) -> Option<Group> {
     if crc32c_append(crc32c(&bytes[..60]), table) != word(60)? {
         return None;
     }
-    let rows = table.chunks_exact(ROW_BYTES).map(|row| {
+    let rows = table.as_chunks::<ROW_BYTES>().0.iter().map(|row| {
         let long = |at: usize| u64::from_le_bytes(*row[at..].first_chunk().expect("a whole row"));
         let count = u32::from_le_bytes(*row[44..].first_chunk().expect("a whole row"));
         let first = long(8).cast_signed();

@@ -96,7 +96,7 @@ fn idle_logs(sim: &mut Sim) -> Option<Vec<impl PartialEq + use<>>> {
             replicas.journal.stream_bytes(stream),
         );
         let is_idle = is_internal || replicas.compacting() != Some(stream);
-        is_idle.then_some((leader, Some(log).filter(|_| !is_internal)))
+        is_idle.then_some((leader, (!is_internal).then_some(log)))
     };
     logs.map(describe).collect()
 }

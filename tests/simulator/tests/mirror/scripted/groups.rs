@@ -189,7 +189,7 @@ fn a_group_that_still_commits_does_not_move() {
         it.commit(OLD, GROUP, (ORDERS, 0)).await;
         let script = it.clone();
         let _consumer = it.shared.spawn(async move |_, _| {
-            for offset in 1.. {
+            for offset in 1..=i64::MAX {
                 script.commit(OLD, GROUP, (ORDERS, offset)).await;
             }
         });

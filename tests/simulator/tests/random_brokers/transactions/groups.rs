@@ -75,7 +75,7 @@ impl Simulation {
         let (member, generation) = member.unwrap_or_else(no_member);
         let request = (producer.offset_commit(&group, TOPICS[0].0, offset))
             .with_member_id(member)
-            .with_generation_id(generation);
+            .with_generation_id_or_member_epoch(generation);
         let reply = self.call(&request, producer.commit_version())?;
         Some(reply.topics[0].partitions[0].error_code)
     }
