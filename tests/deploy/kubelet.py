@@ -91,7 +91,7 @@ class Kubelet:
             self.publish()
             time.sleep(POLL_S)
 
-    def selected(self, service: Object) -> list["Pod"]:
+    def selected(self, service: Object) -> list[Pod]:
         selector = service["spec"].get("selector", {"none": ""}).items()
         return [pod for _, pod in sorted(self.pods.items())
                 if selector <= pod.object["metadata"]["labels"].items()]

@@ -2,7 +2,7 @@
 
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from confluent_kafka import (
     Consumer,
@@ -29,10 +29,9 @@ from raw_client import Connection, array, compact_array, compact_string, frame, 
 ANSWER_S = 5
 #: On a busy machine, a JVM can take minutes until it works.
 DEADLINE_S = 240
-T = TypeVar("T")
 
 
-def eventually(what: str, condition: Callable[[], T | None]) -> T:
+def eventually[T](what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true result. A broker's error counts as "not yet"."""
     return wait_for(what, condition, timeout_s=DEADLINE_S, retried=(KafkaException,))
 
@@ -45,7 +44,7 @@ class Record(NamedTuple):
     headers: object
 
     @staticmethod
-    def of(message: Message) -> "Record":
+    def of(message: Message) -> Record:
         return Record(message.offset() or 0, message.key(), message.value(), message.timestamp(),
                       message.headers())
 

@@ -5,8 +5,6 @@
         cluster.create_tiered("events", partitions=3)
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import hmac

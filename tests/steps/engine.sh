@@ -10,7 +10,7 @@ after testcontainers podman
 
 BASE_IMAGE=$CACHE/debian-12.tar
 ENGINE_TOOLS=$CACHE/engine-tools-2 # Compose
-TESTCONTAINERS=$CACHE/testcontainers-1
+TESTCONTAINERS=$CACHE/testcontainers-2
 
 step_podman() {
     have micromamba || skip 'needs micromamba to install Compose' || return
@@ -62,7 +62,7 @@ install_testcontainers() {
     [ ! -d "$TESTCONTAINERS" ] || return 0
     rm -rf "$to"
     maven_copy tests/engine/drivers/pom.xml "$to/java" &&
-        twice "$CACHE/venv/bin/pip" install -q --target "$to/python" testcontainers==4.15.0 \
+        twice "$CACHE/venv/bin/pip" install -q --target "$to/python" testcontainers==4.16.0 \
             packaging &&
         twice npm install --prefix "$to/node" --no-audit --no-fund \
             --ignore-scripts @testcontainers/kafka@12.2.0 &&

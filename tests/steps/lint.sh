@@ -28,7 +28,7 @@ TYPED_PYTHON=(tests/nodes/{beside_mirror,feature_times,kafka_nodes}.py tests/nod
     tests/deploy/{api_server,kubelet,kubernetes,stateful_set,volumes}.py tests/deploy/helm*.py)
 
 step_python_lint() {
-    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
+    "$CACHE/venv/bin/ruff" check --no-cache --target-version py315 --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \

@@ -4,7 +4,7 @@
 CACHE=${THALWEG_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/thalweg}
 TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 TOOL_JARS=$CACHE/kafka-tools-4.4.0 # Apache's tools, Java client and Connect
-APPLICATIONS=$CACHE/applications-3 # Kafka Streams, Debezium and a schema registry
+APPLICATIONS=$CACHE/applications-4 # Kafka Streams, Debezium and a schema registry
 ESLINT=$CACHE/eslint-10
 PROMETHEUS=$CACHE/prometheus       # the programs prometheus and promtool
 

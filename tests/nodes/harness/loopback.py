@@ -1,7 +1,5 @@
 """A cluster of any size on the loopback interface, with free ports. It needs no root."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -14,7 +12,7 @@ from functools import partial
 from typing import Self
 
 from .processes import Command, Process, assert_running, free_ports, spawn
-from .waiting import TIMEOUT_S, T, wait_for
+from .waiting import TIMEOUT_S, wait_for
 
 
 class Cluster:
@@ -78,8 +76,8 @@ class Cluster:
         for node, process in self.processes.items():
             assert_running(f"node {node}", process)
 
-    def until(self, what: str, condition: Callable[[], T | None],
-              describe: Callable[[], object] | None = None) -> T:
+    def until[T](self, what: str, condition: Callable[[], T | None],
+                 describe: Callable[[], object] | None = None) -> T:
         """Waits as `wait_for` does, and fails at once if a node ends."""
         return wait_for(what, condition, check=self.assert_alive, describe=describe)
 

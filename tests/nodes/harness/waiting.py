@@ -2,15 +2,12 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 TIMEOUT_S = 90
 POLL_S = 0.1
 
-T = TypeVar("T")
 
-
-def wait_for(
+def wait_for[T](
     what: str,
     condition: Callable[[], T | None],
     *,
