@@ -11,9 +11,6 @@ use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
 };
 
-/// The length of a number of the curve.
-const FIELD_BYTES: usize = 66;
-
 /// ECDSA with a P-521 key and one hash.
 #[derive(Debug)]
 struct P521 {
@@ -71,11 +68,8 @@ impl SignatureVerificationAlgorithm for P521 {
     ) -> Result<(), InvalidSignature> {
         let key = VerifyingKey::from_sec1_bytes(public_key).map_err(|_| InvalidSignature)?;
         let signature = Signature::from_der(signature).map_err(|_| InvalidSignature)?;
-        // The library refuses a hash as short as SHA-256. Leading zeros keep its value.
         let hash = digest::digest(self.hash, message);
-        let mut number = [0; FIELD_BYTES];
-        number[FIELD_BYTES - self.hash.output_len()..].copy_from_slice(hash.as_ref());
-        (key.verify_prehash(&number, &signature)).map_err(|_| InvalidSignature)
+        (key.verify_prehash(hash.as_ref(), &signature)).map_err(|_| InvalidSignature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {

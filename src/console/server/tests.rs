@@ -245,7 +245,8 @@ fn no_header_with_a_foreign_name_passes_and_none_panics() {
         let headers = |name: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert("host", HeaderValue::from_static("localhost"));
-            headers.insert(name, HeaderValue::from_str(&text).expect("no control"));
+            let value = HeaderValue::from_bytes(text.as_bytes());
+            headers.insert(name, value.expect("no control"));
             headers
         };
 
