@@ -485,7 +485,12 @@ fn cluster_recover_refuses_a_join_that_would_delete_a_topic_unknown_to_the_first
     let mut nodes = Nodes::start("recovery-order");
     nodes.await_healthy();
     nodes.kill(0);
-    wait_for("a topic", || nodes.run("topic create orders", ""));
+    // An attempt during the failover may take effect although it fails.
+    wait_for("a topic", || {
+        let created = nodes.try_run("topic create orders", "");
+        let created = created.inspect_err(|it| eprintln!("{it}")).ok();
+        created.or_else(|| nodes.run("topic describe orders", ""))
+    });
     nodes.produce(0, 10);
     (1..3).for_each(|node| nodes.kill(node));
     std::fs::remove_dir_all(nodes.data(2)).expect("it is there");
