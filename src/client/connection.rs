@@ -147,8 +147,8 @@ impl Connection {
 
     /// Returns the latest version of `R`, up to `max_version`, that both sides support.
     pub fn negotiate<R: Message>(&self, max_version: i16) -> Result<i16, ClientError> {
-        // The broker converts such a version to the one before, whose fields callers fill. Some have
-        // topic ids instead of names.
+        // The broker converts such a version to the one before, whose fields callers fill. Some
+        // have topic ids instead of names.
         let is_converted = thalweg_wire::later::is_served(R::KEY, R::VERSIONS.max);
         let newest = R::VERSIONS.max - i16::from(is_converted);
         self.common_version(R::KEY, R::VERSIONS.min, newest.min(max_version))
