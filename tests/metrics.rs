@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
+use crate::support::client::fetch_request;
 use crate::support::http::get;
 use crate::support::metric_names::{OF_EVERY_NODE, assert_documented};
 use crate::support::{
@@ -246,10 +247,19 @@ fn a_broker_is_ready_when_it_serves_and_not_while_it_stops() {
     });
     assert_eq!(ready.1, "ready\n");
 
-    // A pending fetch delays the shutdown.
-    let mut waiting = Client::try_connect(broker.address).expect("it listens");
-    waiting.create_topic("t", 1);
-    waiting.send_waiting_fetch("t", 3_000);
+    // A response that does not fit into the socket delays the shutdown.
+    let mut stalled = Client::try_connect(broker.address).expect("it listens");
+    stalled.create_topic("t", 1);
+    for _ in 0..24 {
+        assert_eq!(
+            stalled.produce("t", 0, Some(batch_of(&[&[7; 900_000]]))).0,
+            0
+        );
+    }
+    let mut fetch = fetch_request("t", 0, 0).with_max_bytes(i32::MAX);
+    fetch.topics[0].partitions[0].partition_max_bytes = i32::MAX;
+    stalled.send(&fetch, 11);
+    stalled.await_first_byte();
     system::terminate(broker.pid());
 
     let (status, why) = wait_for("a broker that stops", || {

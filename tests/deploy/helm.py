@@ -40,7 +40,8 @@ def issue_certificate(api: ApiServer, name: str, *domains: str) -> dict[str, str
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     broker = (f"{new} -subj /CN=broker -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key "
               f"-addext basicConstraints=CA:FALSE -addext subjectAltName={names}")
-    for command in f"{new} -subj /CN={name} -keyout ca.key -out ca.crt", broker:
+    authority = f"{new} -subj /CN={name} -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign"
+    for command in authority, broker:
         subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
     return {it: (folder / it).read_text() for it in ("tls.crt", "tls.key", "ca.crt")}
 

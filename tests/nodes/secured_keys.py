@@ -62,7 +62,8 @@ class Keys:
         """All authorities have one subject, or clients would not present a foreign certificate."""
         self.key(name)
         return self.file(f"{name}.crt", f"openssl req -x509 -key {name}.key -subj /CN=authority "
-                                        f"-days 400 -out {name}.crt")
+                                        f"-addext keyUsage=keyCertSign,cRLSign -days 400 "
+                                        f"-out {name}.crt")
 
     def issue(self, name, common_name, authority="ca", days_left=365, key_type="EC"):
         self.authority(authority)

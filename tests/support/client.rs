@@ -96,6 +96,11 @@ impl Client {
         }
     }
 
+    /// Waits until a response begins, and reads nothing of it.
+    pub fn await_first_byte(&self) {
+        assert_eq!(self.stream.peek(&mut [0]).expect("it responds"), 1);
+    }
+
     fn try_receive(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;

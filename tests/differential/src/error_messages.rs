@@ -13,6 +13,7 @@ const MESSAGE_SINCE: &[(ApiKey, i16)] = &[
     (ApiKey::FindCoordinator, 1),
     (ApiKey::DescribeGroups, 6),
     (ApiKey::DeleteTopics, 5),
+    (ApiKey::DeleteGroups, 3),
     (ApiKey::DescribeQuorum, 2),
 ];
 
