@@ -20,6 +20,8 @@ copy_libraries() { # root folder, program
     for library in $(ldd "$2" 2>/dev/null | grep -o '/[^ ]*'); do
         [ -e "$1$library" ] || cp -L --parents "$library" "$1"
     done
+    # Only this tells the loader of a library outside its default folders, such as a newer GCC's.
+    cp --parents /etc/ld.so.cache "$1"
 }
 
 # What every container and every machine has. They go with the mount namespace.

@@ -35,8 +35,8 @@ ACCEPTED = {
 }
 STORE_READERS = {"PKCS12": ("java", "librdkafka", "kcat"), "JKS": ("java",)}
 
-#: kafka-python may drop a response that arrives together with the end of the connection.
-SASL_ERROR = "authenticat|socket disconnected"
+#: kafka-python and aiokafka may drop a response that they read after the end of the connection.
+SASL_ERROR = r"authenticat|socket disconnected|Connection at \S+ closed"
 #: kafkajs and aiokafka ignore the refusal of a token, and are disconnected at their next request.
 TOKEN_ERROR = f"{SASL_ERROR}|invalid_token|closed"
 #: In TLS 1.3 the client's handshake ends before the broker has seen its certificate, so some

@@ -94,7 +94,11 @@ impl Clients {
         let Some(target) = target.filter(|_| !connection.draining && !self.is_stopping) else {
             return release_quota(connection.quota, turn);
         };
-        thalweg_base::debug!(peer = %connection.peer, to = %target, "the connection moves");
+        let what = match connection.quota {
+            Some(_) => "the connection moves",
+            None => "the new connection goes to a shard with fewer",
+        };
+        thalweg_base::debug!(peer = %connection.peer, to = %target, "{what}");
         connection.counted = self.counts.count(target);
         let migrating = Box::new(MigratingConnection { connection, socket });
         turn.send(target, Message::Migrate(migrating));
