@@ -160,8 +160,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .not_in_kafka()
         .bounds(Between(0, 1_000))
         .doc(
-            "How long an idle core busy-polls when it expects work soon; 0: never. With the driver \
-             `glommio`, a pinned core always polls for this time, and others never.",
+            "How long an idle pinned core of the driver `glommio` busy-polls before it sleeps. The \
+             other drivers never poll.",
         ),
     key("index.cache.bytes", Long, "134217728")
         .not_in_kafka()

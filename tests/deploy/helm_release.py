@@ -11,7 +11,7 @@ from stateful_set import StatefulSet
 
 MANUAL = Path("src/docs/kubernetes.md")
 #: Several brokers share the CPUs and the memory of one machine here.
-SMALL: Object = {"cores": 1, "config": {"cache.bytes": "32MiB", "idle.poll.us": 0}}
+SMALL: Object = {"cores": 1, "config": {"cache.bytes": "32MiB"}}
 RECORDS = "".join(f"{number}\n" for number in range(500))
 
 

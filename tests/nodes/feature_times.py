@@ -36,6 +36,8 @@ from kafka_nodes import Kafka
 
 Times = Iterator[tuple[str, float]]
 NUMBERS = itertools.count()
+#: Building it loads the system's certificates, which takes longer than most requests.
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 @dataclass(frozen=True)
@@ -99,8 +101,7 @@ class Side:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"http://{self.api}/api/v1/{path}", data,
                                          {"Content-Type": "application/json"})
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(request, timeout=TIMEOUT_S) as response:
+        with OPENER.open(request, timeout=TIMEOUT_S) as response:
             return json.load(response)
 
 

@@ -42,7 +42,7 @@ class Node(SingleNode):
         os.mkdir(folder)
         self.cache_mib = SHARE_MIB * max(cores, 8)
         # On loopback the kernel copies anyway, which would end zero-copy sends with `auto`.
-        settings = (f"cache.bytes={self.cache_mib * MIB}", "zero.copy.send=on", "idle.poll.us=0")
+        settings = (f"cache.bytes={self.cache_mib * MIB}", "zero.copy.send=on")
         super().__init__(thalweg, folder, [word for it in settings for word in ("--override", it)])
         self.mode = ("--dev", "--console", "off", "--cores", str(cores))
         self.port = int(self.addresses[1].rsplit(":", 1)[1])

@@ -167,7 +167,7 @@ def main():
     parser.add_argument("--partitions", type=int, default=140_000)
     parser.add_argument("--stall-max-ms", type=int)
     options = parser.parse_args()
-    settings = ["--override", "auto.balance.enable=false", "--override", "idle.poll.us=0"]
+    settings = ["--override", "auto.balance.enable=false"]
     with OneShard(options.thalweg, options.folder, 3, settings) as cluster:
         cluster.await_healthy()
         stall_ms = measure(cluster, options.partitions)

@@ -9,7 +9,6 @@ use super::background::BackgroundThreads;
 use super::dial::Dialler;
 use super::disks::Disks;
 use super::doorbell::Doorbell;
-use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
 use super::mesh::{Bundles, Envelope, Mailbox};
 use super::net::Net;
@@ -90,7 +89,6 @@ pub(super) struct Core<M: Machine> {
     pub(super) bundles: Bundles<M::Message>,
     pub(super) envelopes: Receiver<Envelope<M::Message>>,
     pub(super) stats: Arc<Stats>,
-    pub(super) idle_poll: IdlePoll,
     pub(super) completions: VecDeque<Completion>,
     /// The start of the current turn, or `None` if the core has been idle since the last one.
     pub(super) turn_began: Option<Ticks>,

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::files::ShardDirectory;
 use super::helper::{Job, Work};
-use super::idle_poll::Wait;
 use super::open_files::{Helper, OpenFile, OpenFiles};
 use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
 use crate::block::{Block, BlockPool};
@@ -130,8 +129,6 @@ pub(super) struct Disks {
     pool: BlockPool,
     in_flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
-    /// The number of operations in `in_flight` that are for a kernel worker.
-    for_workers: usize,
     /// The core's helper thread, once for each shard.
     helpers: Vec<Helper>,
     /// The operations whose file the helper is opening, oldest first.
@@ -160,7 +157,6 @@ impl Disks {
             pool,
             in_flight: Vec::new(),
             free: Vec::new(),
-            for_workers: 0,
             helpers,
             unopened: Vec::new(),
             immediate: VecDeque::new(),
@@ -312,7 +308,6 @@ impl Disks {
             self.in_flight.push(None);
             self.in_flight.len() - 1
         });
-        self.for_workers += usize::from(operation.is_for_worker());
         (slot, self.in_flight[slot].insert(operation))
     }
 
@@ -326,7 +321,6 @@ impl Disks {
         let slot = slot as usize;
         let mut operation = self.in_flight.get_mut(slot)?.take()?;
         self.free.push(slot);
-        self.for_workers -= usize::from(operation.is_for_worker());
         let has_paused = operation.pause.take().is_some();
         // These errors mean that the operation never started, so it is safe to retry.
         match -completion.result {
@@ -357,17 +351,6 @@ impl Disks {
 
     pub(super) fn has_immediate(&self) -> bool {
         !self.immediate.is_empty()
-    }
-
-    /// Returns the kind of event that an idle core is waiting for.
-    pub(super) fn waits_for(&self) -> Wait {
-        if !self.has_in_flight() {
-            Wait::Others
-        } else if self.for_workers > 0 {
-            Wait::Workers
-        } else {
-            Wait::Device
-        }
     }
 
     /// Returns true while the kernel may access an operation's buffer.

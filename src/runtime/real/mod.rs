@@ -27,7 +27,6 @@ mod gather;
 mod handshake;
 mod helper;
 mod idle;
-mod idle_poll;
 mod inbox;
 mod listen;
 mod liveness;

@@ -181,7 +181,7 @@ impl Rig for RealRig {
             shards: scratch.homes(topology.shards),
             listeners,
             buffered: self.buffered,
-            idle_poll: Span::micros(if self.buffered { 50 } else { 0 }),
+            idle_poll: Span(0),
             stopper,
             stats: Arc::new(Stats::new((0..topology.shards).map(ShardId))),
         };

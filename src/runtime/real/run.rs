@@ -20,7 +20,6 @@ use super::driver::{self, CoreSettings, Driver};
 use super::error::RunError;
 use super::files::ShardDirectory;
 use super::helper::{Job, start_helper};
-use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
 use super::listen::{ListenSocket, Listeners};
 use super::mesh::{Bundles, Envelope, Mailbox};
@@ -60,7 +59,7 @@ pub struct Config {
     pub listeners: Listeners,
     /// Whether to avoid O_DIRECT, for file systems without it.
     pub buffered: bool,
-    /// The longest that an idle core busy-polls before it sleeps.
+    /// The longest that an external executor busy-polls before it sleeps. Our own drivers do not.
     pub idle_poll: Span,
     pub stopper: Stopper,
     pub stats: Arc<Stats>,
@@ -402,7 +401,6 @@ where
     let disks = disks.with_faults(super::shim::Shim::new(plan.mailbox.clone()));
     Ok(Core {
         number: plan.number,
-        idle_poll: IdlePoll::new(ring.spin_max(plan.settings.idle_poll)),
         ring,
         bell: plan.mailbox.bell().clone(),
         inboxes: Inboxes::new(shards.len()),

@@ -256,10 +256,6 @@ impl KernelRing {
         into.extend(entries.filter_map(|entry| completion_of(&entry)));
     }
 
-    pub(super) fn has_completions(&mut self) -> bool {
-        !self.taken.is_empty() || !self.ring.completion().is_empty()
-    }
-
     /// Submits all queued entries and waits for a completion.
     pub(super) fn wait(&mut self) -> Result<(), Errno> {
         if self.taken.is_empty() {
@@ -304,12 +300,12 @@ mod tests {
         let mut completions = VecDeque::new();
 
         for _ in 0..3 {
-            assert!(!ring.has_completions());
+            assert!(ring.taken.is_empty() && ring.ring.completion().is_empty());
             bell.mark_asleep();
             bell.ring();
             ring.wait().expect("it waits");
 
-            assert!(ring.has_completions());
+            assert!(!ring.taken.is_empty() || !ring.ring.completion().is_empty());
             ring.reap(&mut completions);
             if completions.pop_front().is_some() {
                 assert!(!ring.has_multishot_poll);

@@ -19,7 +19,7 @@ use self::threads::ThreadRing;
 use super::error::RunError;
 use super::external::Executor;
 use crate::system::{self, Errno};
-use thalweg_base::{Span, Ticks};
+use thalweg_base::Ticks;
 
 /// The operation that a completion belongs to, with an id chosen by its submitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -104,22 +104,8 @@ pub enum Until {
     Completion,
 }
 
-/// The result of busy-polling for completions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SpinOutcome {
-    /// A completion is available.
-    Completed,
-    /// Another thread took the CPU for this long.
-    Contended(Span),
-    /// No completion arrived in time.
-    TimedOut,
-}
-
 /// Maximum completions reaped at once, so that a flood does not delay the turn.
 const REAP_MAX: usize = 256;
-
-/// The yield duration that indicates contention. An uncontended yield takes about a microsecond.
-const YIELD_ALONE_MAX: Span = Span::micros(5);
 
 pub(super) enum Ring {
     Kernel(KernelRing),
@@ -257,50 +243,6 @@ impl Ring {
             Self::Kernel(ring) => ring.reap(into),
             Self::Threads(ring) => ring.reap(into),
             Self::External(executor) => executor.reap(into, REAP_MAX),
-        }
-    }
-
-    fn has_completions(&mut self) -> bool {
-        match self {
-            Self::Kernel(ring) => ring.has_completions(),
-            Self::Threads(ring) => ring.has_completions(),
-            Self::External(_) => false,
-        }
-    }
-
-    /// Returns true if disk I/O runs on this process's threads, which need a CPU.
-    pub(super) fn needs_processors(&self) -> bool {
-        matches!(self, Self::Threads(_))
-    }
-
-    /// Returns how much of `idle_poll` the event loop may spin. An executor does that by itself.
-    pub(super) fn spin_max(&self, idle_poll: Span) -> Span {
-        match self {
-            Self::Kernel(_) | Self::Threads(_) => idle_poll,
-            Self::External(_) => Span(0),
-        }
-    }
-
-    /// Submits and busy-polls for a completion for up to `limit`. Yields between polls, and stops
-    /// once another thread has taken the CPU.
-    pub(super) fn poll_for(&mut self, limit: Span) -> Result<SpinOutcome, RunError> {
-        let mut now = system::ticks();
-        let until = now + limit;
-        loop {
-            self.submit()?;
-            if self.has_completions() {
-                return Ok(SpinOutcome::Completed);
-            }
-            let before = system::ticks();
-            std::thread::yield_now();
-            now = system::ticks();
-            let lost = now.since(before);
-            if lost > YIELD_ALONE_MAX {
-                return Ok(SpinOutcome::Contended(lost));
-            }
-            if now >= until {
-                return Ok(SpinOutcome::TimedOut);
-            }
         }
     }
 }

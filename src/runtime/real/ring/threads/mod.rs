@@ -117,11 +117,6 @@ impl ThreadRing {
         });
     }
 
-    pub(super) fn has_completions(&mut self) -> bool {
-        self.collect();
-        !self.completions.is_empty()
-    }
-
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
         self.collect();
         if into.is_empty() && self.completions.len() <= REAP_MAX {
