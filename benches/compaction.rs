@@ -44,14 +44,14 @@ fn main() {
     plan.rate = Some((fastest / 2.0) as u64);
     plan.length = Length::Time(Duration::from_secs(if size.is_full { 30 } else { 1 }));
     println!("half of the fastest: {} records/s", (fastest / 2.0) as u64);
-    let none = Latencies::new(3).expect("three digits");
+    let none = Latencies::default();
     let mut all = [("kept", none.clone()), ("compacted", none)];
     for run in 0..size.runs {
         for (name, sum) in &mut all {
             let topic = format!("{name}-{run}");
             let of_run = measure_with_writer(&broker, &plan, &topic, *name == "compacted");
             print_latencies(&topic, &of_run);
-            sum.add(&of_run).expect("of one kind");
+            sum.add(&of_run);
         }
     }
     for (name, sum) in &all {

@@ -109,7 +109,10 @@ impl Admin {
                     true => continue,
                 };
                 let name = name_of(topic).unwrap_or_default().to_owned();
-                return Err(LoadError::Topic { name, why });
+                return Err(LoadError::Topic {
+                    name,
+                    why: why.to_owned(),
+                });
             }
         }
         Ok(())

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use super::consumer::{self, Assignment, ConsumerResult, PartitionCursor};
 use super::end_to_end::end_to_end;
+use super::latencies::Latencies;
 use super::ledger::{Ledger, Verdict};
-use super::measure::{Latencies, Phase, latencies};
+use super::measure::Phase;
+use super::observer::{Observer, Tick};
+use super::outcome::Outcome;
 use super::producer::{ProducerResult, Worker};
 use super::rate::tailing_groups;
-use super::run::{Observer, Outcome, Tick};
 use super::sender::Job;
 use super::{Length, LoadError, Workload};
 
@@ -32,8 +34,10 @@ pub struct RunDriver<'a> {
     pub(super) job: Job<'a>,
     pub measuring_since: Duration,
     pub outcome: Outcome,
-    /// The latencies recorded since the last entry in `Outcome::pace`.
-    paced: Latencies,
+    /// The producers' and the consumers' latencies of the current second, and when it began.
+    acknowledged: Latencies,
+    received: Latencies,
+    second_since: Duration,
     /// The time of the last progress report.
     ticked_ns: u64,
 }
@@ -48,7 +52,9 @@ impl<'a> RunDriver<'a> {
             job: *job,
             measuring_since: Duration::ZERO,
             outcome: Outcome::default(),
-            paced: latencies(2),
+            acknowledged: Latencies::with_digits(2),
+            received: Latencies::with_digits(2),
+            second_since: Duration::ZERO,
             ticked_ns: job.shared.now_ns(),
         }
     }
@@ -185,38 +191,36 @@ impl<'a> RunDriver<'a> {
         }
     }
 
-    /// Records the p99 latency of each second of the measurement.
-    fn record_p99(&mut self, recent: Option<&Latencies>, now_ns: u64, observer: &mut dyn Observer) {
-        if self.job.shared.phase() != Phase::Measure {
+    /// Reports the latencies of the current second if it is over, and records its p99.
+    fn end_second(&mut self, now: Duration, observer: &mut dyn Observer) {
+        let since = self.second_since.max(self.measuring_since);
+        let is_empty = self.acknowledged.is_empty() && self.received.is_empty();
+        if now.saturating_sub(since) < PACE_EVERY || is_empty {
             return;
         }
-        if let Some(recent) = recent {
-            // Both histograms have the same bounds, so adding cannot fail.
-            let _ = self.paced.add(recent);
-        }
-        let now = Duration::from_nanos(now_ns);
-        let last = self
-            .outcome
-            .pace
-            .last()
-            .map_or(self.measuring_since, |it| it.0);
-        if now.saturating_sub(last) >= PACE_EVERY && !self.paced.is_empty() {
-            let p99 = Duration::from_nanos(self.paced.value_at_quantile(0.99));
+        let timed = match self.job.plan.workload {
+            Workload::Consume => &self.received,
+            Workload::Produce | Workload::Both | Workload::EndToEnd => &self.acknowledged,
+        };
+        if !timed.is_empty() {
+            let p99 = Duration::from_nanos(timed.value_at_quantile(0.99));
             self.outcome.pace.push((now, p99));
-            observer.second_measured(now.saturating_sub(self.measuring_since), &self.paced);
-            self.paced.reset();
         }
+        let at = now.saturating_sub(self.measuring_since);
+        observer.second_measured(at, &self.acknowledged, &self.received);
+        self.acknowledged.reset();
+        self.received.reset();
+        self.second_since = now;
     }
 
     fn tick(&mut self, observer: &mut dyn Observer, now_ns: u64) {
         let shared = self.job.shared;
         let (produced, consumed) = (shared.produced.take_recent(), shared.consumed.take_recent());
-        // A tick without the producers' latencies must not add the consumers' to the series.
-        let timed = match self.job.plan.workload {
-            Workload::Consume => &consumed,
-            Workload::Produce | Workload::Both | Workload::EndToEnd => &produced,
-        };
-        self.record_p99(timed.as_ref(), now_ns, observer);
+        if shared.phase() == Phase::Measure {
+            produced.iter().for_each(|it| self.acknowledged.add(it));
+            consumed.iter().for_each(|it| self.received.add(it));
+            self.end_second(Duration::from_nanos(now_ns), observer);
+        }
         observer.records_sampled(&shared.consumed.take_sampled());
         let recent = consumed.or(produced);
         let tick = Tick {

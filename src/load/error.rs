@@ -23,7 +23,7 @@ pub enum LoadError {
         error: io::Error,
     },
     /// A topic already exists and does not match the plan.
-    Topic { name: String, why: &'static str },
+    Topic { name: String, why: String },
     /// The broker rejected a request with a Kafka error code.
     Refused { request: &'static str, code: i16 },
     /// The broker rejected a request with a Kafka error code and an error message.
@@ -43,6 +43,10 @@ pub enum LoadError {
     Reply(&'static str),
     /// A request could not be encoded, or a reply could not be decoded.
     Wire(WireError),
+    /// The observer ended the run before anything was measured.
+    Interrupted,
+    /// The broker lacks this feature, which the plan needs.
+    Unsupported(&'static str),
     /// A thread of the engine panicked.
     Panicked,
     /// TLS or the login failed. Has the cause and the client property to change.
@@ -62,6 +66,8 @@ impl LoadError {
             | Self::Version { .. }
             | Self::Reply(_)
             | Self::Wire(_)
+            | Self::Interrupted
+            | Self::Unsupported(_)
             | Self::Panicked
             | Self::Security(_) => false,
         }
@@ -96,6 +102,9 @@ fn acl_remedy(code: i16) -> &'static str {
         }
         Some(ErrorCode::GroupAuthorizationFailed) => {
             "; an ACL is missing: a run needs Read on its groups"
+        }
+        Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
+            "; an ACL is missing: a run needs Write on its transactional ids"
         }
         _ => "",
     }
@@ -177,6 +186,8 @@ impl fmt::Display for LoadError {
             },
             Self::Reply(what) => write!(f, "unexpected response from the broker: {what}"),
             Self::Wire(error) => write!(f, "unexpected response from the broker: {error:?}"),
+            Self::Interrupted => write!(f, "interrupted before anything was measured"),
+            Self::Unsupported(what) => write!(f, "this broker does not support {what}"),
             Self::Panicked => write!(f, "a thread of the load engine panicked"),
             Self::Security(why) => write!(f, "{why} (client properties: --command-config FILE)"),
         }

@@ -12,8 +12,8 @@ use super::follow::ends;
 use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Phase, Side};
 use super::member::{MemberResult, run_member};
+use super::observer::Observer;
 use super::producer::ProducerResult;
-use super::run::Observer;
 use super::sender::Job;
 
 /// How long all members may take to join. Kafka's initial rebalance delay alone is 3 s.

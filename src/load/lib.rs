@@ -10,7 +10,9 @@
 //!
 //! Start reading at `plan::Plan`, then `run::run`.
 
+mod burst;
 mod error;
+mod payloads;
 pub mod plan;
 
 mod ledger;
@@ -30,7 +32,10 @@ mod responses;
 
 pub mod admin;
 mod guarantees;
+mod latencies;
 mod measure;
+mod observer;
+mod outcome;
 pub mod process;
 
 mod consumer;
@@ -54,15 +59,20 @@ pub mod run;
 #[cfg(test)]
 mod tests;
 
+pub use burst::Burst;
 pub use error::{LoadError, error_name};
 pub use groups::GroupOutcome;
 pub use guarantees::{Durability, Guarantees};
+pub use latencies::Latencies;
 pub use ledger::Verdict;
-pub use measure::{Latencies, RecordTimes, Side};
-pub use plan::{Batching, Length, Plan, Workload};
-pub use records::{Keys, RecordSizes};
+pub use measure::{RecordTimes, Side};
+pub use observer::{Observer, Tick};
+pub use outcome::{Outcome, Transactions};
+pub use payloads::Payloads;
+pub use plan::{Batching, GroupProtocol, Length, Part, Plan, Workload};
+pub use records::{Keys, RecordSizes, ZIPF_SKEW};
 pub use replay::Replay;
-pub use run::{Observer, Outcome, Tick, run};
+pub use run::run;
 pub use thalweg_client::Connector;
 pub use window::WindowScope;
 

@@ -5,16 +5,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
-
+use super::latencies::Latencies;
 use super::stamp::waited_ns;
 use thalweg_client::lock;
 
-/// A histogram of latencies in nanoseconds, from 1 us to 2 minutes, with three significant digits.
-pub type Latencies = Histogram<u64>;
-
-const LATENCY_NS_MIN: u64 = 1_000;
-const LATENCY_NS_MAX: u64 = 120_000_000_000;
 /// Consecutive records share one latency sample if their latencies differ by at most 1/128.
 const SAMPLE_PRECISION: u64 = 128;
 /// How often a worker publishes its recent latencies for the progress line.
@@ -117,12 +111,6 @@ pub struct Tally<'a> {
     phase: Phase,
 }
 
-pub fn latencies(digits: u8) -> Latencies {
-    // These bounds are valid for any number of digits from 0 to 5, so this cannot fail.
-    Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, digits)
-        .unwrap_or_else(|error| panic!("bounds of a histogram: {error}"))
-}
-
 impl Shared {
     pub fn new() -> Self {
         Self {
@@ -212,9 +200,7 @@ impl Meter {
             recent.saturating_record_n(*ns, *count);
         }
         if !more.is_empty() {
-            // The histograms have the same bounds, so adding cannot fail; it only feeds the
-            // progress line.
-            let _ = recent.add(more);
+            recent.add(more);
         }
     }
 }
@@ -225,14 +211,14 @@ impl Default for Side {
             records: 0,
             bytes: 0,
             requests: 0,
-            latencies: latencies(3),
-            before: latencies(3),
+            latencies: Latencies::default(),
+            before: Latencies::default(),
             errors: BTreeMap::new(),
             silence_ns_max: 0,
             last_ns: 0,
             repeated: 0,
             overdue: 0,
-            slips: latencies(2),
+            slips: Latencies::with_digits(2),
         }
     }
 }
@@ -242,10 +228,9 @@ impl Side {
         self.records += other.records;
         self.bytes += other.bytes;
         self.requests += other.requests;
-        // The histograms have the same bounds, so adding cannot fail.
-        let _ = self.latencies.add(&other.latencies);
-        let _ = self.before.add(&other.before);
-        let _ = self.slips.add(&other.slips);
+        self.latencies.add(&other.latencies);
+        self.before.add(&other.before);
+        self.slips.add(&other.slips);
         for (code, count) in &other.errors {
             *self.errors.entry(*code).or_default() += count;
         }
@@ -264,7 +249,7 @@ impl<'a> Tally<'a> {
             meter,
             side: Side::default(),
             samples: Vec::new(),
-            recent: latencies(2),
+            recent: Latencies::with_digits(2),
             shown_ns: now,
             reply_ns: now,
             unsampled: 0,

@@ -1,21 +1,15 @@
 //! The plan: all parameters of a load run, fixed before it starts.
 
+mod check;
+
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::follow::IN_FLIGHT_MAX;
-use super::records::{Keys, RecordSizes, SIZES_MAX};
-use super::stamp::STAMP_BYTES;
-use super::{LoadError, WindowScope};
+use super::records::{Keys, RecordSizes};
+use super::{Burst, Payloads, WindowScope};
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
-
-/// Maximum batch size. Above Kafka's default of 1 MiB + 12 bytes, the broker's limit must be
-/// raised.
-const BATCH_BYTES_MAX: u64 = 8 << 20;
-
-/// Maximum replication factor, more than any cluster has brokers.
-const REPLICAS_MAX: u16 = 1_000;
 
 /// The default `max.request.size` of Kafka's producer.
 pub(super) const REQUEST_BYTES_MAX: u64 = 1 << 20;
@@ -23,8 +17,6 @@ pub(super) const REQUEST_BYTES_MAX: u64 = 1 << 20;
 /// The default `linger.ms` of Kafka's producer.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Memory limit for the compressed batches of a closed loop: 1 GiB.
-const PRE_ENCODED_BYTES_MAX: u64 = 1 << 30;
 /// The number of precompressed batches per stream. Their batch numbers are known only modulo 16,
 /// which is more than can be in doubt at any position.
 pub const PACKED_PER_STREAM: u64 = 16;
@@ -62,6 +54,27 @@ pub enum Batching {
     /// that responds slowly gets no larger batches, so it is overloaded sooner than by real
     /// clients.
     Fixed,
+}
+
+/// The protocol with which consumers form a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GroupProtocol {
+    /// JoinGroup and SyncGroup, with the range assignor.
+    #[default]
+    Classic,
+    /// The coordinator assigns the partitions (KIP-848).
+    Consumer,
+    /// Members share partitions, and acknowledge records (KIP-932).
+    Share,
+}
+
+/// One of several generators that divide the partitions of a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// From 1 to `count`. The part has the partitions whose number over all topics is `index - 1`
+    /// modulo `count`.
+    pub index: u32,
+    pub count: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -138,6 +151,23 @@ pub struct Plan {
     pub records_max: Option<u64>,
     pub seed: u64,
     pub keep_topic: bool,
+    /// Whether an existing topic must have exactly `replicas`.
+    pub replicas_are_given: bool,
+    /// Makes the records of `rate` due in bursts. A measured time is rounded up to whole periods.
+    pub burst: Option<Burst>,
+    /// The lines that follow the stamps. With them, `record_bytes` is unused.
+    pub payloads: Option<Payloads>,
+    /// How often each producer commits its transaction. It implies `idempotent` and `acks` -1, and
+    /// consumers read only committed records.
+    pub transaction: Option<Duration>,
+    /// Makes each producer abort every Nth transaction instead.
+    pub abort_every: Option<u32>,
+    /// The protocol of the groups, with `joins`.
+    pub group_protocol: GroupProtocol,
+    /// The partitions that this generator writes and reads. All other numbers are this part's.
+    pub part: Option<Part>,
+    /// The time for which the load waits, after topics, fill and groups are ready.
+    pub start_at: Option<SystemTime>,
 }
 
 impl Plan {
@@ -182,11 +212,78 @@ impl Plan {
             records_max: None,
             seed: 1,
             keep_topic: false,
+            replicas_are_given: false,
+            burst: None,
+            payloads: None,
+            transaction: None,
+            abort_every: None,
+            group_protocol: GroupProtocol::Classic,
+            part: None,
+            start_at: None,
         }
     }
 
     pub fn all_partitions(&self) -> u64 {
         u64::from(self.topics) * u64::from(self.partitions)
+    }
+
+    /// Returns the fraction of the whole load's records that belong to this part's partitions. It
+    /// is 1 without a part, and 0 for one that `check` refuses.
+    pub fn part_share(&self) -> f64 {
+        if self.part.is_none() {
+            return 1.0;
+        }
+        let all = u32::try_from(self.all_partitions()).unwrap_or(0);
+        if all == 0 {
+            return 0.0;
+        }
+        let Some(spread) = self.keys.spread(self.partitions) else {
+            return self.part_partitions() as f64 / f64::from(all);
+        };
+        let weight = |it: u32| spread.weight(it % self.partitions);
+        let in_part: f64 = (0..all)
+            .filter(|it| self.has_partition(*it))
+            .map(weight)
+            .sum();
+        // `max` also replaces the NaN of a plan without any key.
+        (in_part / (0..all).map(weight).sum::<f64>()).max(0.0)
+    }
+
+    /// Returns true if this generator writes and reads the partition with this global number.
+    pub(super) fn has_partition(&self, partition: u32) -> bool {
+        let is_in = |it: Part| partition.checked_rem(it.count) == Some(it.index.wrapping_sub(1));
+        self.part.is_none_or(is_in)
+    }
+
+    /// Returns the number of partitions that this generator writes and reads.
+    pub(super) fn part_partitions(&self) -> u64 {
+        match self.part {
+            None => self.all_partitions(),
+            Some(Part { index, count }) if (1..=count).contains(&index) => {
+                let from_first = self.all_partitions().saturating_sub((index - 1).into());
+                from_first.div_ceil(count.into())
+            }
+            Some(_) => 0,
+        }
+    }
+
+    /// Returns the plan with the settings that others imply.
+    pub(super) fn effective(&self) -> Self {
+        let is_transactional = self.transaction.is_some();
+        Self {
+            idempotent: self.idempotent || is_transactional,
+            acks: if is_transactional { -1 } else { self.acks },
+            ..self.clone()
+        }
+    }
+
+    /// Returns true if producers repeat compressed batches. The positions in those are ambiguous
+    /// for a consumer that does not read a partition from its start.
+    pub(super) fn reuses_batches(&self) -> bool {
+        let rebalances =
+            self.rejoin_every.is_some() || self.group_protocol != GroupProtocol::Classic;
+        let is_generated = self.payloads.is_none();
+        self.compression != Codec::None && self.rate.is_none() && is_generated && !rebalances
     }
 
     /// Returns the number of producers, including the backlog's, which have separate streams.
@@ -264,99 +361,7 @@ impl Plan {
     /// Returns the average batches per request with `leaders` leaders. A request has at most one
     /// batch per partition of its leader.
     fn batches_per_request(&self, leaders: usize) -> f64 {
-        let partitions = self.all_partitions() as f64 / leaders as f64;
+        let partitions = self.part_partitions() as f64 / leaders as f64;
         f64::from(self.request_batches).min(partitions)
-    }
-
-    /// Validates the plan without contacting a broker.
-    pub fn check(&self) -> Result<(), LoadError> {
-        self.check_records()?;
-        refuse(self.partitions == 0, "at least one partition")?;
-        refuse(
-            !matches!(self.topics, 1..=99_999),
-            "1 to 99,999 topics: their numbers have five digits",
-        )?;
-        refuse(
-            !matches!(self.replicas, 1..=REPLICAS_MAX),
-            "1 to 1,000 replicas per partition",
-        )?;
-        refuse(self.in_flight == 0, "at least one request in flight")?;
-        refuse(
-            self.request_batches == 0 || u64::from(self.request_batches) > self.all_partitions(),
-            "a request carries 1 batch to one batch per partition",
-        )?;
-        refuse(
-            self.acks == 0,
-            "acks=0 is never answered: what was stored, and when, would be unknown",
-        )?;
-        refuse(!matches!(self.acks, -1 | 1), "acks is -1 or 1")?;
-        refuse(self.rate == Some(0), "a rate of zero never ends")?;
-        refuse(
-            self.rate.is_some() && matches!(self.workload, Workload::Consume | Workload::EndToEnd),
-            "a rate is for the workloads produce and both: a consumer reads as fast as it can, and \
-             end to end each batch waits for the one before",
-        )?;
-        refuse(
-            self.producers == 0,
-            "at least one producer, also to fill a topic",
-        )?;
-        self.check_groups()?;
-        refuse(
-            u64::from(self.all_producers()) * self.all_partitions() > u64::from(u32::MAX),
-            "more than 2^32 streams (producers times partitions)",
-        )
-    }
-
-    fn check_groups(&self) -> Result<(), LoadError> {
-        let reads = matches!(self.workload, Workload::Consume | Workload::Both);
-        refuse(
-            (self.consumers == 0 || self.groups == 0) && reads,
-            "this workload needs a consumer",
-        )?;
-        refuse(
-            self.backlog.0 > 0 && !(self.joins && self.workload == Workload::Both),
-            "a backlog is for the workload both, and for groups that are joined",
-        )?;
-        refuse(
-            self.rejoin_every.is_some() && !self.joins,
-            "only a member of a group can join it again",
-        )
-    }
-
-    fn check_records(&self) -> Result<(), LoadError> {
-        refuse(
-            self.record_bytes.least() < STAMP_BYTES,
-            "a record needs 20 bytes for its stamp",
-        )?;
-        refuse(
-            self.record_bytes.classes().len() > SIZES_MAX,
-            "at most 16 different lengths of records",
-        )?;
-        refuse(
-            self.batch_bytes.0 > BATCH_BYTES_MAX,
-            "a batch is at most 8 MiB",
-        )?;
-        refuse(
-            matches!(self.keys, Keys::Uniform(0) | Keys::Zipf(0)),
-            "at least one key",
-        )?;
-        let packed = match self.compression {
-            Codec::None => 0,
-            _ if self.rate.is_some() => 0,
-            _ => u64::from(self.producers) * self.all_partitions() * PACKED_PER_STREAM,
-        };
-        refuse(
-            packed.saturating_mul(self.batch_bytes.0) > PRE_ENCODED_BYTES_MAX,
-            "a run at full speed keeps 16 compressed batches for every partition of every \
-             producer: that is more than 1 GiB",
-        )
-    }
-}
-
-fn refuse(bad: bool, why: &'static str) -> Result<(), LoadError> {
-    if bad {
-        Err(LoadError::Plan(why))
-    } else {
-        Ok(())
     }
 }

@@ -9,7 +9,7 @@ pub const SIZES_MAX: usize = 16;
 /// The length of a key, which is a zero-padded decimal number.
 pub const KEY_BYTES: usize = 10;
 /// YCSB's zipfian exponent s: the frequency of the n-th key is proportional to n^-s.
-const ZIPF_EXPONENT: f64 = 0.99;
+pub const ZIPF_SKEW: f64 = 0.99;
 
 /// The distribution of value sizes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,15 +70,15 @@ pub fn draw(classes: &[(usize, u64)], random: &mut Random) -> usize {
 }
 
 /// The distribution of record keys.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Keys {
     /// No keys; batches go to partitions round-robin.
     #[default]
     None,
     /// This many distinct keys, uniformly distributed.
     Uniform(u32),
-    /// This many distinct keys, with a Zipf distribution.
-    Zipf(u32),
+    /// This many distinct keys, with a Zipf distribution of this exponent.
+    Zipf(u32, f64),
 }
 
 /// The keys of each partition of a topic, as assigned by Kafka's default partitioner.
@@ -92,7 +92,7 @@ impl Keys {
         let (count, exponent) = match self {
             Self::None => return None,
             Self::Uniform(count) => (count, 0.0),
-            Self::Zipf(count) => (count, ZIPF_EXPONENT),
+            Self::Zipf(count, skew) => (count, skew),
         };
         let mut spread = KeySpread {
             partitions: vec![Vec::new(); partitions as usize],
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_key_is_drawn_only_in_the_partition_that_it_belongs_to() {
-        let spread = Keys::Zipf(1_000).spread(5).unwrap();
+        let spread = Keys::Zipf(1_000, ZIPF_SKEW).spread(5).unwrap();
         let mut random = Random::with_seed(3);
         for partition in 0..5 {
             for _ in 0..200 {
@@ -164,8 +164,10 @@ mod tests {
             drawn.count()
         };
 
+        // A share of 1 / (1 + 2^-2 + ... + 100^-2) = 61.2 %.
+        assert!((5_800..6_400).contains(&times(Keys::Zipf(100, 2.0))));
         // A share of 1 / (1 + 2^-0.99 + ... + 100^-0.99) = 18.9 %, or of one hundredth.
-        assert!((1_600..2_200).contains(&times(Keys::Zipf(100))));
+        assert!((1_600..2_200).contains(&times(Keys::Zipf(100, ZIPF_SKEW))));
         assert!((50..180).contains(&times(Keys::Uniform(100))));
     }
 

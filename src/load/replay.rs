@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::LoadError;
 use super::consumer::PartitionCursor;
 use super::ledger::{Ledger, Verdict};
+use super::observer::Observer;
 use super::responses::Depth;
-use super::run::Observer;
 use super::sender::Job;
 use super::verify::{Readers, verify};
 

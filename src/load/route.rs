@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn partitions_get_records_and_batches_by_the_weight_of_their_keys() {
         let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        let spread = Keys::Zipf(50).spread(6).unwrap();
+        let spread = Keys::Zipf(50, crate::ZIPF_SKEW).spread(6).unwrap();
         let partitioner = Partitioner::new(&plan, Some(&spread), |_| true);
         let mut random = Random::with_seed(1);
 

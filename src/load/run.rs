@@ -13,145 +13,21 @@ use super::coordinator::Coordinator;
 use super::driver::{RunDriver, join_producers, start_producers};
 use super::encoding::Encoding;
 use super::follow::{Brokers, ends};
-use super::groups::{GroupOutcome, GroupResults, GroupTask};
-use super::guarantees::Guarantees;
-use super::ledger::{Ledger, ReadHistory, Verdict};
-use super::measure::{Latencies, Phase, RecordTimes, Shared, Side};
+use super::groups::{GroupResults, GroupTask};
+use super::ledger::{Ledger, ReadHistory};
+use super::measure::{Phase, Shared};
+use super::observer::Observer;
+use super::outcome::Outcome;
 use super::producer::ProducerResult;
 use super::rate::rate_kept;
 use super::records::KeySpread;
-use super::replay::{Replay, replay};
+use super::replay::replay;
 use super::route::{Partitioner, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT};
 use super::verify::{Readers, verify};
 use super::{Batching, Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
 use thalweg_client::{Connection, Connector, Stream};
-use thalweg_wire::ErrorCode;
-
-/// The progress of a run, for its observer.
-#[derive(Debug)]
-pub struct Tick {
-    pub since_begun: Duration,
-    pub measuring: bool,
-    pub produced_records: u64,
-    pub produced_bytes: u64,
-    pub consumed_records: u64,
-    pub consumed_bytes: u64,
-    /// Latencies since the last tick.
-    pub recent: Option<Latencies>,
-}
-
-/// Callbacks for a run's progress, used for example to sample the broker around the measurement.
-pub trait Observer {
-    fn stage(&mut self, _what: &str) {}
-    /// Returns whether the warm-up may end. It is asked every second, from the plan's time on.
-    fn is_warm(&mut self) -> bool {
-        true
-    }
-    fn measuring_begins(&mut self) {}
-    fn tick(&mut self, _tick: &Tick) {}
-    /// Receives the latencies of about one second, and its end since the measurement began. They
-    /// are the producers', unless the run only consumes. A second without responses is skipped.
-    fn second_measured(&mut self, _at: Duration, _latencies: &Latencies) {}
-    /// Receives the times of the records that were sampled since the last call, with
-    /// `Plan::samples_records`.
-    fn records_sampled(&mut self, _records: &[RecordTimes]) {}
-    fn measuring_ends(&mut self) {}
-    /// Empties the broker's caches before each read of `Plan::replays`. The broker may be
-    /// restarted at its address.
-    ///
-    /// # Errors
-    /// Any error ends the run.
-    fn before_replay(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-    /// Receives the result of such a read.
-    fn replayed(&mut self, _replay: &Replay) {}
-}
-
-/// The result of a run.
-#[derive(Debug, Default)]
-pub struct Outcome {
-    pub produced: Side,
-    pub consumed: Side,
-    /// The duration of the measurement phase.
-    pub elapsed: Duration,
-    pub verdict: Verdict,
-    /// The average number of records in a batch, rounded.
-    pub batch_records: u32,
-    /// The average size of a batch on the wire.
-    pub batch_bytes: ByteCount,
-    /// How long it took to create the topics, until all partitions had leaders.
-    pub made_in: Duration,
-    /// The duration of a Metadata request for all topics, after their creation.
-    pub described_in: Duration,
-    /// The error that aborted the run, if any.
-    pub failure: Option<LoadError>,
-    /// The reason why verification could not run, if any. `verdict` is then empty.
-    pub not_read_back: Option<String>,
-    /// Samples of (time since start, records produced, records consumed), ten per second.
-    pub samples: Vec<(Duration, u64, u64)>,
-    /// Samples of (time since start, p99 latency of the preceding second) during measurement.
-    pub pace: Vec<(Duration, Duration)>,
-    /// The plan's target rate in records per second.
-    pub rate_wanted: Option<u64>,
-    /// The fraction of the target rate that producers and tailing consumers kept, from 0 to 1.
-    /// Records that are merely in flight at the end do not lower it.
-    pub rate_kept: Option<f64>,
-    /// Replicas, `acks` and durability, as the broker described them before the run.
-    pub guarantees: Option<Guarantees>,
-    /// The result of each consumer group, if the group protocol was used.
-    pub groups: Vec<GroupOutcome>,
-    /// Whether consumers tailed closed-loop producers. Their fetch times then only reflect the
-    /// arrival rate, so the run reports the producers' latency.
-    pub is_chase: bool,
-}
-
-impl Outcome {
-    /// Returns true if the results are valid: the run completed, no batch was rejected, and every
-    /// acknowledged record was read back intact.
-    pub fn holds(&self) -> bool {
-        self.failure.is_none() && self.verdict.holds() && self.errors().is_empty()
-    }
-
-    /// Returns the run's primary latencies: the consumers' if meaningful, otherwise the producers'.
-    pub fn latencies(&self) -> &Latencies {
-        if self.is_chase || self.consumed.latencies.is_empty() {
-            &self.produced.latencies
-        } else {
-            &self.consumed.latencies
-        }
-    }
-
-    /// Returns true if the run aborted after exhausting its retries, so more requests would time
-    /// out too.
-    fn has_lost_cluster(&self, plan: &Plan) -> bool {
-        let is_outage = |error: &LoadError| match error {
-            LoadError::Refused { code, .. } => {
-                ErrorCode::from_i16(*code).is_some_and(|it| it.is_retriable())
-            }
-            other => other.is_retriable(),
-        };
-        plan.follows() && self.failure.as_ref().is_some_and(is_outage)
-    }
-
-    fn add_groups(&mut self, groups: Vec<GroupOutcome>) {
-        for group in &groups {
-            self.verdict.add_wrongs(group.verdict.clone());
-        }
-        self.groups = groups;
-    }
-
-    /// Returns the number of batches rejected with each Kafka error code.
-    pub fn errors(&self) -> BTreeMap<i16, u64> {
-        let mut errors = self.produced.errors.clone();
-        for (code, count) in &self.consumed.errors {
-            *errors.entry(*code).or_default() += count;
-        }
-        errors
-    }
-}
 
 /// Runs `plan` with the TLS settings and the login of `connector`, and verifies the records. An
 /// error means that the run produced no outcome.

@@ -36,7 +36,7 @@ fn encode(pool: &BatchPool<'_>, first: u64, count: u32) -> Bytes {
 fn a_batch_of_any_length_is_valid_and_has_stamps_and_the_keys_of_its_partition() {
     for (keys, compression) in [
         (Keys::None, Codec::None),
-        (Keys::Zipf(500), Codec::None),
+        (Keys::Zipf(500, crate::ZIPF_SKEW), Codec::None),
         (Keys::Uniform(500), Codec::Lz4),
     ] {
         let plan = Plan {

@@ -123,7 +123,14 @@ fn random_loads_survive_random_leader_changes() {
             workload: Workload::Both,
             replicas: 3,
             topics: any(random, &[1, 3]),
-            keys: any(random, &[Keys::None, Keys::Uniform(2), Keys::Zipf(99)]),
+            keys: any(
+                random,
+                &[
+                    Keys::None,
+                    Keys::Uniform(2),
+                    Keys::Zipf(99, crate::ZIPF_SKEW),
+                ],
+            ),
             compression: any(random, &[Codec::None, Codec::Snappy]),
             batch_bytes: ByteCount(any(random, &[200, 2_000])),
             rate: any(random, &[None, Some(10_000), Some(1_000_000)]),

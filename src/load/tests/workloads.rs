@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::stub::{Fault, Stub};
 use super::{NoObserver, fixed_plan, run};
-use crate::{Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload};
+use crate::{Keys, Latencies, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload};
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
 
@@ -147,11 +147,11 @@ fn records_of_many_sizes_pass_verification() {
 fn keyed_records_are_partitioned_by_key() {
     check_holds(1, |plan| plan.keys = Keys::Uniform(100));
     check_holds(2, |plan| {
-        plan.keys = Keys::Zipf(100);
+        plan.keys = Keys::Zipf(100, crate::ZIPF_SKEW);
         plan.idempotent = true;
     });
     check_holds(1, |plan| {
-        plan.keys = Keys::Zipf(20);
+        plan.keys = Keys::Zipf(20, crate::ZIPF_SKEW);
         plan.rate = (plan.workload != Workload::Consume).then_some(30_000);
     });
 }
@@ -166,7 +166,7 @@ fn every_codec_is_read_back_as_it_was_sent() {
         check_holds(1, |plan| {
             plan.compression = codec;
             plan.idempotent = true;
-            plan.keys = Keys::Zipf(50);
+            plan.keys = Keys::Zipf(50, crate::ZIPF_SKEW);
         });
     }
 }
@@ -398,17 +398,18 @@ fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
     }
 }
 
-/// Collects the number of latencies in each measured second.
-struct Seconds(Vec<u64>);
+/// Collects the number of the producers' latencies in each second, and of all consumers'.
+struct Seconds(Vec<u64>, u64);
 
 impl Observer for Seconds {
-    fn second_measured(&mut self, _at: Duration, latencies: &crate::Latencies) {
-        self.0.push(latencies.len());
+    fn second_measured(&mut self, _at: Duration, acknowledged: &Latencies, received: &Latencies) {
+        self.0.push(acknowledged.len());
+        self.1 += received.len();
     }
 }
 
 #[test]
-fn the_latencies_of_each_second_are_those_of_the_producers_alone() {
+fn the_latencies_of_each_second_are_reported_apart_for_producers_and_consumers() {
     let stub = Stub::with(Fault::None);
     // At this rate, many ticks have latencies of only one side.
     let plan = Plan {
@@ -418,11 +419,13 @@ fn the_latencies_of_each_second_are_those_of_the_producers_alone() {
         length: Length::Time(Duration::from_millis(2_500)),
         ..plan(&stub)
     };
-    let mut seconds = Seconds(Vec::new());
+    let mut seconds = Seconds(Vec::new(), 0);
 
     let outcome = run(&plan, &mut seconds).unwrap();
 
+    seconds.0.retain(|it| *it > 0);
     assert!(!seconds.0.is_empty() && seconds.0.len() == outcome.pace.len());
+    assert!((1..=outcome.consumed.latencies.len()).contains(&seconds.1));
     let (last, _) = outcome.pace[outcome.pace.len() - 1];
     let (_, produced, _) = outcome.samples.iter().find(|it| it.0 == last).unwrap();
     assert!(

@@ -129,7 +129,7 @@ fn run_randomly(mut accumulator: Accumulator<'_>, random: &mut Random) -> (Vec<B
 #[test]
 fn every_record_leaves_once_and_in_order_whatever_fails() {
     let mut random = Random::for_fuzz("accumulator");
-    for keys in [Keys::None, Keys::Zipf(100)].repeat(50) {
+    for keys in [Keys::None, Keys::Zipf(100, crate::ZIPF_SKEW)].repeat(50) {
         let limits = Limits {
             batch_records: 1 + random.below(8) as u32,
             request_batches: 1 + random.below(6) as usize,
