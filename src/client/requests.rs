@@ -7,6 +7,7 @@ use crate::admin::configs::TOPIC;
 use crate::admin::{ADMIN_TIMEOUT_MS, TopicCounts};
 use crate::text;
 use thalweg_wire::membership::PartitionOf;
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use thalweg_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -27,8 +28,8 @@ use thalweg_wire::messages::offset_delete_request::{
 use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{
-    AlterShareGroupOffsetsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
+    AddPartitionsToTxnRequest, AlterShareGroupOffsetsRequest, BrokerId, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
     DescribeUserScramCredentialsRequest, FetchRequest, GroupId, HeartbeatRequest,
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
     OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest, TopicName,
@@ -269,6 +270,17 @@ pub fn init_producer_id() -> InitProducerIdRequest {
         .with_transactional_id(None)
         .with_producer_id((-1).into())
         .with_producer_epoch(-1)
+}
+
+/// Builds a request for versions up to 3. The partitions of a topic must be adjacent.
+pub fn add_partitions_to_txn(
+    partitions: impl IntoIterator<Item = PartitionOf>,
+) -> AddPartitionsToTxnRequest {
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(&name));
+        topic.with_partitions(partitions)
+    });
+    AddPartitionsToTxnRequest::default().with_v3_and_below_topics(topics)
 }
 
 /// How long a broker may wait for its object store to answer a ListOffsets (KIP-1075). The other

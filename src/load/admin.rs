@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::batch::ProducerId;
-use super::error::{check_code, is_retriable_code};
+use super::error::{check_code, check_message, is_retriable_code};
 use super::follow::Brokers;
 use super::route::{GlobalPartition, Leader, Numbering, Route, named};
 use super::sender::connection_config;
 use super::{LoadError, Plan};
-use thalweg_client::admin::{TopicCounts, name_of};
+use thalweg_client::admin::TopicCounts;
 use thalweg_client::responses::{self, Entries, first_error};
 use thalweg_client::{
     Connection, Connector, LATEST, Retry, RoutingTable, metadata_request, requests,
@@ -91,33 +91,6 @@ impl Admin {
         })
     }
 
-    /// Rejects a plan if its topic already exists and the run would delete it or cannot use it.
-    pub fn check_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for chunk in chunks(0..plan.topics) {
-            let reply = self.describe(plan, chunk)?;
-            for topic in reply.topics.iter().filter(|it| !it.partitions.is_empty()) {
-                let mut factors = topic.partitions.iter().map(|it| it.replica_nodes.len());
-                let lacks_replicas =
-                    plan.is_replicated() && factors.any(|it| it < usize::from(plan.replicas));
-                let why = match topic.partitions.len() == plan.partitions as usize {
-                    _ if !plan.keep_topic => {
-                        "already exists, and would be deleted after the run: name another, or \
-                         pass --keep-topic to write into it"
-                    }
-                    false => "already exists, with another number of partitions (--partitions)",
-                    true if lacks_replicas => "already exists, with fewer replicas (--replicas)",
-                    true => continue,
-                };
-                let name = name_of(topic).unwrap_or_default().to_owned();
-                return Err(LoadError::Topic {
-                    name,
-                    why: why.to_owned(),
-                });
-            }
-        }
-        Ok(())
-    }
-
     /// Creates the plan's topics, and waits until every partition has a leader and all its replicas
     /// on live brokers are in the ISR.
     pub fn create_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
@@ -134,10 +107,13 @@ impl Admin {
             partitions: plan.partitions as i32,
             replication_factor: factor.map_or(DEFAULT_FACTOR, |it| it as i16),
         };
+        let mut configs = plan.default_configs.clone();
+        configs.retain(|it| plan.configs.iter().all(|given| given.0 != it.0));
+        configs.splice(..0, plan.configs.clone());
         for chunk in chunks(0..plan.topics) {
             let names = chunk.map(|it| plan.topic_name(it));
             let request =
-                requests::create_topics(names, counts, &plan.configs).with_timeout_ms(TIMEOUT_MS);
+                requests::create_topics(names, counts, &configs).with_timeout_ms(TIMEOUT_MS);
             let attempt = || {
                 let reply = self.call(&request, 5)?;
                 let created = reply.topics.iter().filter(|it| it.error_code == 0);
@@ -149,19 +125,23 @@ impl Admin {
                 error.is_some_and(|it| is_retriable_code(it.error_code))
             })?;
             if let Some(topic) = creation_error(&reply) {
-                let (request, code) = ("CreateTopics", topic.error_code);
-                let message = topic.error_message.as_ref().filter(|it| !it.is_empty());
-                return Err(match message.map(ToString::to_string) {
-                    Some(message) => LoadError::RefusedWithMessage {
-                        request,
-                        code,
-                        message,
-                    },
-                    None => LoadError::Refused { request, code },
-                });
+                check_message(
+                    "CreateTopics",
+                    topic.error_code,
+                    topic.error_message.as_deref(),
+                )?;
             }
         }
-        if !RETRY.run(|| self.is_ready(plan), |it| matches!(it, Ok(false)))? {
+        // Another generator may have created a topic since it was checked.
+        let has_raced = plan.keep_topic && self.created.len() < plan.topics as usize;
+        let is_ready = || {
+            let is_ready = self.is_ready(plan)?;
+            if has_raced {
+                self.check_topics(plan)?;
+            }
+            Ok::<_, LoadError>(is_ready)
+        };
+        if !RETRY.run(is_ready, |it| matches!(it, Ok(false)))? {
             return Err(LoadError::Reply(
                 "a new topic got no leaders, or not all replicas",
             ));
@@ -373,7 +353,7 @@ fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
 }
 
 /// Splits the topic indices into ranges that each fit in one request.
-fn chunks(topics: Range<u32>) -> impl Iterator<Item = Range<u32>> {
+pub(super) fn chunks(topics: Range<u32>) -> impl Iterator<Item = Range<u32>> {
     let starts = topics.clone().step_by(TOPICS_PER_REQUEST as usize);
     starts.map(move |start| start..topics.end.min(start + TOPICS_PER_REQUEST))
 }

@@ -13,7 +13,6 @@ pub const HEAD_BYTES: usize = 61;
 pub const LENGTH_AT: usize = 8;
 pub const MAGIC_AT: usize = 16;
 pub const CRC_AT: usize = 17;
-#[cfg(test)]
 pub const PRODUCER_AT: usize = 43;
 #[cfg(test)]
 pub const SEQUENCE_AT: usize = 53;

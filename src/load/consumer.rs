@@ -34,8 +34,12 @@ const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 const REQUEST_PARTITIONS_MAX: usize = 512;
 /// How long consumers may keep reading after a fixed-rate run ends.
 const DRAIN_TIMEOUT_NS: u64 = 5_000_000_000;
+/// How long an end-to-end run waits for its batch among those of other writers.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of consecutive empty fetches after which a consumer stops expecting missing records.
 const EMPTY_POLLS_MAX: u32 = 20;
+/// The same with transactions, whose markers are written after the response to their commit.
+const TRANSACTIONAL_EMPTY_POLLS_MAX: u32 = 10 * EMPTY_POLLS_MAX;
 /// The same for a tiered topic, whose fetches are empty while records load from the object store.
 /// It lasts for the 60 s after which the broker repeats a request to the store.
 const TIERED_EMPTY_POLLS_MAX: u32 = 60_000 / END_WAIT_MS as u32 + EMPTY_POLLS_MAX;
@@ -93,6 +97,8 @@ impl Assignment<'_> {
 #[derive(Clone, Copy)]
 pub struct MemberHandle<'a> {
     pub stop: &'a AtomicBool,
+    /// Whether the stop imitates a crash, which acknowledges nothing.
+    pub is_crashing: &'a AtomicBool,
     pub group: &'a ConsumerGroup,
 }
 
@@ -295,9 +301,10 @@ impl<'a> Consumer<'a> {
 
     pub fn run(&mut self, tally: &mut Tally<'_>) -> Result<(), LoadError> {
         let mut empty_polls = 0;
-        let empty_polls_max = match self.job.plan.is_tiered() {
-            true => TIERED_EMPTY_POLLS_MAX,
-            false => EMPTY_POLLS_MAX,
+        let empty_polls_max = match (self.job.plan.is_tiered(), self.job.plan.transaction) {
+            (true, _) => TIERED_EMPTY_POLLS_MAX,
+            (false, Some(_)) => TRANSACTIONAL_EMPTY_POLLS_MAX,
+            (false, None) => EMPTY_POLLS_MAX,
         };
         loop {
             let stopped = self.is_stopped();
@@ -311,11 +318,10 @@ impl<'a> Consumer<'a> {
             let Some(PendingFetch { mut group, at_ns }) = self.in_flight.pop_front() else {
                 return Ok(());
             };
-            let before = self.sink.bytes;
             self.take_reply(at_ns, tally)?;
             self.report_positions(&group);
             self.report_positions(&self.sink.moved);
-            empty_polls = if self.sink.bytes > before {
+            empty_polls = if self.sink.has_batches {
                 0
             } else {
                 empty_polls + 1
@@ -351,7 +357,7 @@ impl<'a> Consumer<'a> {
         let shared = self.job.shared;
         let until = shared.stopped_ns().saturating_add(DRAIN_TIMEOUT_NS);
         let reads_on = self.job.rate.is_some() && !self.to_the_end;
-        let more = self.sink.reply_records > 0 || !shared.is_settled();
+        let more = self.sink.has_batches || !shared.is_settled();
         reads_on && more && shared.now_ns() < until
     }
 
@@ -401,8 +407,8 @@ impl<'a> Consumer<'a> {
         // `min_bytes`.
         out.extend_from_slice(&1_i32.to_be_bytes());
         out.extend_from_slice(&(plan.fetch_bytes.0 as i32).to_be_bytes());
-        // Read uncommitted.
-        out.push(0);
+        // The isolation level: 1 is `read_committed`.
+        out.push(u8::from(plan.transaction.is_some()));
         let session = self.session.unwrap_or(Session::NONE);
         out.extend_from_slice(&session.id.to_be_bytes());
         out.extend_from_slice(&session.epoch.to_be_bytes());
@@ -457,12 +463,12 @@ impl<'a> Consumer<'a> {
     pub fn receive(&mut self, wanted: u64) -> Result<u64, LoadError> {
         let started = Instant::now();
         let (mut got, mut polls) = (0, 0);
-        while polls < EMPTY_POLLS_MAX {
+        while polls < EMPTY_POLLS_MAX && started.elapsed() < RECEIVE_TIMEOUT {
             let read = self.read_reply();
             // Batches count even if the rest of their response was lost: the position has moved.
             got += self.sink.reply_records;
             match read {
-                Ok(()) => polls += 1,
+                Ok(()) => polls += u32::from(!self.sink.has_batches),
                 Err(error) => self.reconnect(error, started.elapsed())?,
             }
             self.groups
@@ -477,18 +483,9 @@ impl<'a> Consumer<'a> {
 
     fn take_reply(&mut self, sent_ns: u64, tally: &mut Tally<'_>) -> Result<(), LoadError> {
         let read = self.read_reply();
-        let now = self.job.shared.now_ns();
-        let (records, bytes) = (self.sink.reply_records, self.sink.reply_bytes);
         // Records count even if another partition of their response has an error.
-        if read.is_err() && records == 0 {
-            return read;
-        }
-        if tally.reply(now, records, bytes) && records > 0 {
-            if self.job.rate.is_some() {
-                self.sink.latencies(now, tally);
-            } else if sent_ns < self.job.shared.stopped_ns() {
-                tally.latency(now - sent_ns, records);
-            }
+        if read.is_ok() || self.sink.reply_records > 0 {
+            self.sink.count_reply(sent_ns, tally);
         }
         read
     }
@@ -515,6 +512,20 @@ impl<'a> Consumer<'a> {
 }
 
 impl PartitionCursor {
+    /// Returns those of the ascending `cursors` that belong to `partitions`.
+    pub fn select(cursors: &[Self], partitions: &[u32]) -> Vec<Self> {
+        let find = |partition| {
+            cursors
+                .binary_search_by_key(partition, |it| it.partition)
+                .ok()
+        };
+        partitions
+            .iter()
+            .filter_map(find)
+            .map(|at| cursors[at])
+            .collect()
+    }
+
     pub fn is_done(&self) -> bool {
         self.next >= self.end
     }

@@ -2,22 +2,28 @@
 //! started, and the position in each partition.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::consumer::PartitionCursor;
+use super::group_setup::TopicIds;
+use super::ledger::{Deliveries, RecordRange};
 use super::route::GlobalPartition;
+use super::{GroupProtocol, Plan};
 use thalweg_client::lock;
 
 pub struct ConsumerGroup {
     pub name: String,
+    pub topics: Arc<TopicIds>,
+    /// The records that a share group has got. It has no positions.
+    deliveries: Option<Mutex<Deliveries>>,
     membership: Mutex<Membership>,
     /// Whether members may read. They wait until all have joined, so that a run without a rebalance
     /// has one generation.
     is_open: AtomicBool,
-    /// The current owner's position in each partition.
+    /// The current owner's position in each partition. One of another part is beyond any end.
     positions: Vec<AtomicI64>,
-    /// The end of each partition, once it is known.
-    ends: OnceLock<Vec<i64>>,
+    /// The end of each partition and the records to read before, once they are known.
+    ends: OnceLock<(Vec<i64>, u64)>,
     /// Whether members should stop waiting for missing records.
     is_released: AtomicBool,
 }
@@ -30,6 +36,8 @@ struct Membership {
     /// The latest generation; `None` until all members have been in the same one.
     newest: Option<i32>,
     rebalances: u64,
+    /// How many partitions the coordinator has assigned to each member.
+    partitions: Vec<usize>,
 }
 
 impl Membership {
@@ -38,6 +46,7 @@ impl Membership {
             generations: vec![None; members as usize],
             newest: None,
             rebalances: 0,
+            partitions: vec![0; members as usize],
         }
     }
 
@@ -63,13 +72,23 @@ impl Membership {
 }
 
 impl ConsumerGroup {
-    pub fn new(name: String, members: u32, cursors: &[PartitionCursor]) -> Self {
-        let positions = cursors.iter().map(|it| AtomicI64::new(it.next));
+    pub fn new(
+        name: String,
+        plan: &Plan,
+        topics: Arc<TopicIds>,
+        cursors: &[PartitionCursor],
+    ) -> Self {
+        let mut positions = vec![i64::MAX; plan.all_partitions() as usize];
+        for cursor in cursors {
+            positions[cursor.partition as usize] = cursor.next;
+        }
         Self {
             name,
-            membership: Mutex::new(Membership::new(members)),
+            topics,
+            deliveries: (plan.group_protocol == GroupProtocol::Share).then(Mutex::default),
+            membership: Mutex::new(Membership::new(plan.consumers)),
             is_open: AtomicBool::new(false),
-            positions: positions.collect(),
+            positions: positions.into_iter().map(AtomicI64::new).collect(),
             ends: OnceLock::new(),
             is_released: AtomicBool::new(false),
         }
@@ -77,6 +96,38 @@ impl ConsumerGroup {
 
     pub fn joined(&self, member: u32, generation: i32, count: usize) {
         lock(&self.membership).joined(member, generation, count);
+    }
+
+    /// Records that the coordinator has assigned `partitions` to `member` in `epoch`. It does not
+    /// tell the number of members, so the group is whole once they share all partitions.
+    pub fn assigned(&self, member: u32, epoch: i32, partitions: &[GlobalPartition], plan: &Plan) {
+        let mut membership = lock(&self.membership);
+        membership.partitions[member as usize] = partitions.len();
+        let counts = &membership.partitions;
+        let busy = counts.iter().filter(|it| **it > 0).count();
+        let is_whole = counts.iter().sum::<usize>() as u64 >= plan.all_partitions()
+            && busy >= counts.len().min(plan.partitions as usize);
+        let members = if is_whole { counts.len() } else { 0 };
+        membership.joined(member, epoch, members);
+    }
+
+    pub fn on_delivered(&self, ranges: Vec<RecordRange>) {
+        if let Some(deliveries) = &self.deliveries {
+            let mut deliveries = lock(deliveries);
+            ranges.into_iter().for_each(|it| deliveries.add(it));
+        }
+    }
+
+    pub fn take_deliveries(&self) -> Deliveries {
+        let taken = self
+            .deliveries
+            .as_ref()
+            .map(|it| std::mem::take(&mut *lock(it)));
+        taken.unwrap_or_default()
+    }
+
+    fn distinct_deliveries(&self) -> Option<u64> {
+        self.deliveries.as_ref().map(|it| lock(it).distinct)
     }
 
     /// Returns true once all members have been in the same generation.
@@ -97,9 +148,10 @@ impl ConsumerGroup {
         self.is_open.load(Ordering::Relaxed)
     }
 
-    /// Sets the final end offsets. The group is done when it has read up to them.
-    pub fn finish_at(&self, ends: &[i64]) {
-        let _ = self.ends.set(ends.to_vec());
+    /// Sets the final end offsets. The group is done when it has read up to them, and a share
+    /// group when it has got `records` different ones.
+    pub fn finish_at(&self, ends: &[i64], records: u64) {
+        let _ = self.ends.set((ends.to_vec(), records));
     }
 
     pub fn has_ends(&self) -> bool {
@@ -117,15 +169,25 @@ impl ConsumerGroup {
         position.map_or(0, |it| it.load(Ordering::Relaxed))
     }
 
-    /// Returns the sum of all positions, used to detect stalled consumers.
-    pub fn progress(&self) -> i64 {
-        let positions = self.positions.iter();
-        positions.map(|it| it.load(Ordering::Relaxed)).sum()
+    /// Returns a number that changes whenever the group reads new records.
+    pub fn progress(&self) -> u64 {
+        let positions = self
+            .positions
+            .iter()
+            .map(|it| it.load(Ordering::Relaxed) as u64);
+        self.distinct_deliveries()
+            .unwrap_or_else(|| positions.fold(0, u64::wrapping_add))
     }
 
     pub fn is_done(&self) -> bool {
-        let positions = || self.positions.iter().map(|it| it.load(Ordering::Relaxed));
-        (self.ends.get()).is_some_and(|ends| positions().zip(ends).all(|(at, end)| at >= *end))
+        let Some((ends, records)) = self.ends.get() else {
+            return false;
+        };
+        let positions = self.positions.iter().map(|it| it.load(Ordering::Relaxed));
+        match self.distinct_deliveries() {
+            Some(distinct) => distinct >= *records,
+            None => positions.zip(ends).all(|(at, end)| at >= *end),
+        }
     }
 
     pub fn release(&self) {
@@ -173,9 +235,13 @@ mod tests {
             next: 5,
             end: i64::MAX,
         };
-        let group = ConsumerGroup::new("g".into(), 1, &[cursor(0), cursor(1)]);
+        let plan = Plan {
+            partitions: 3,
+            ..Plan::new(([127, 0, 0, 1], 1).into(), "t")
+        };
+        let group = ConsumerGroup::new("g".into(), &plan, Arc::default(), &[cursor(0), cursor(2)]);
 
-        group.finish_at(&[7, 5]);
+        group.finish_at(&[7, 9, 5], 2);
         assert!(!group.is_done());
         group.set_position(0, 7);
 

@@ -1,17 +1,14 @@
 //! A group member's requests to its coordinator, in terms of the plan's partitions.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::admin::RETRY;
 use super::error::{check_code, is_retriable_code};
 use super::follow::Brokers;
 use super::route::{GlobalPartition, Numbering, named};
-use super::sender::connection_config;
-use super::{LoadError, Plan};
-use thalweg_client::coordinator::{CoordinatorPolicy, KeyType};
+use super::{GroupProtocol, LoadError, Plan};
+use thalweg_client::coordinator::KeyType;
 use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember};
 use thalweg_client::requests;
 use thalweg_wire::ApiKey;
@@ -19,15 +16,11 @@ use thalweg_wire::client::Message;
 use thalweg_wire::membership::{self, PartitionOf};
 use thalweg_wire::messages::GroupId;
 
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The response timeout for JoinGroup, longer than a rebalance may take.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+pub const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A member's assignment in one generation.
 pub struct Joined {
     pub generation: i32,
-    /// The number of members in this generation, as reported by the group leader.
-    pub members: usize,
     pub partitions: Vec<GlobalPartition>,
 }
 
@@ -40,27 +33,13 @@ pub struct Coordinator<'a> {
 impl<'a> Coordinator<'a> {
     /// Returns a coordinator whose responses may take `timeout`, except in a rebalance.
     pub fn new(plan: &'a Plan, brokers: &Brokers, group: &str, timeout: Duration) -> Self {
-        let mut connector = brokers.connector.clone();
-        connector.config = connection_config(timeout);
-        let servers = Vec::from_iter(brokers.addresses.iter().map(SocketAddr::to_string));
-        let policy = CoordinatorPolicy {
-            retry: RETRY,
-            retries_code: is_retriable_code,
-            reconnects: plan.is_replicated(),
-            join_timeout: JOIN_TIMEOUT,
-        };
-        let client = thalweg_client::Coordinator::unconnected(
-            &connector,
-            &servers.join(","),
-            KeyType::Group,
-            group,
-            policy,
-        );
+        let client = brokers.coordinator(plan, KeyType::Group, group, timeout, is_retriable_code);
         Self { plan, client }
     }
 
-    /// Joins the next generation. Returns `None` if the join must be retried.
-    pub fn join(&mut self, member: &mut GroupMember) -> Result<Option<Joined>, LoadError> {
+    /// Joins the next generation. Returns it with its number of members, as the group leader
+    /// reports it, or `None` if the join must be retried.
+    pub fn join(&mut self, member: &mut GroupMember) -> Result<Option<(Joined, usize)>, LoadError> {
         let plan = self.plan;
         let names: Vec<String> = (0..plan.topics).map(|it| plan.topic_name(it)).collect();
         let topics: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -75,11 +54,11 @@ impl<'a> Coordinator<'a> {
             .ok_or(LoadError::Reply("a malformed assignment"))?;
         let user_data = membership::note_in(&assignment).unwrap_or_default();
         let members = user_data.first_chunk().copied().map(u32::from_be_bytes);
-        Ok(Some(Joined {
+        let joined = Joined {
             generation: member.generation,
-            members: members.unwrap_or(0) as usize,
             partitions: assigned.iter().map(|it| global(plan, it)).collect(),
-        }))
+        };
+        Ok(Some((joined, members.unwrap_or(0) as usize)))
     }
 
     /// Fetches the committed offsets of `wanted`, omitting partitions that have none.
@@ -117,6 +96,8 @@ impl GroupCoordinator for Coordinator<'_> {
         // Every broker under test has these versions, so that all do the same work.
         let version = match ApiKey::try_from(R::KEY) {
             Ok(ApiKey::SyncGroup | ApiKey::Heartbeat) => 2,
+            // The first version for members of KIP-848.
+            Ok(ApiKey::OffsetCommit) if self.plan.group_protocol == GroupProtocol::Consumer => 9,
             Ok(ApiKey::OffsetCommit) => 6,
             Ok(ApiKey::OffsetFetch) => 5,
             _ => max_version,
@@ -129,13 +110,21 @@ impl GroupCoordinator for Coordinator<'_> {
     }
 }
 
-/// Assigns each member a range of every topic's partitions, with the member count as user data.
+/// Assigns each member a range of every topic's partitions in the plan's part, with the member
+/// count as user data.
 fn assign(plan: &Plan, members: ByMember) -> Result<ByMember, LoadError> {
     let user_data = Bytes::copy_from_slice(&(members.len() as u32).to_be_bytes());
-    let partitions: Vec<i32> = (0..plan.partitions as i32).collect();
-    let ranges = membership::ranges(&partitions, members.len());
-    let assignments = members.into_keys().zip(ranges).map(|(member, range)| {
-        let topics = (0..plan.topics).map(|it| (plan.topic_name(it), range.clone()));
+    let numbering = Numbering::of(plan);
+    let ranges_of = |topic| {
+        let is_in_part = |it: &i32| plan.has_partition(numbering.global(topic, *it as u32));
+        let partitions = Vec::from_iter((0..plan.partitions as i32).filter(is_in_part));
+        membership::ranges(&partitions, members.len())
+    };
+    let ranges = Vec::from_iter((0..plan.topics).map(ranges_of));
+    let assignments = members.into_keys().enumerate().map(|(at, member)| {
+        let topics = (0..)
+            .zip(&ranges)
+            .map(|(topic, ranges)| (plan.topic_name(topic), ranges[at].clone()));
         let topics: Vec<_> = topics.filter(|it| !it.1.is_empty()).collect();
         let assignment = membership::assignment(&topics, Some(user_data.clone()))?;
         Ok((member, assignment))

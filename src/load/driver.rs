@@ -3,10 +3,13 @@
 use std::num::NonZero;
 use std::ops::Range;
 use std::thread::{self, Scope, ScopedJoinHandle};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use super::burst::Bursts;
 use super::consumer::{self, Assignment, ConsumerResult, PartitionCursor};
+use super::end_offsets::EndOffsets;
 use super::end_to_end::end_to_end;
+use super::interrupt::{self, POLL_INTERVAL, await_start};
 use super::latencies::Latencies;
 use super::ledger::{Ledger, Verdict};
 use super::measure::Phase;
@@ -17,7 +20,8 @@ use super::rate::tailing_groups;
 use super::sender::Job;
 use super::{Length, LoadError, Workload};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The time in which all producers learn when the first burst is due, so that none starts late.
+const BURST_NOTICE_NS: u64 = 20_000_000;
 const TICK_EVERY_NS: u64 = 100_000_000;
 const PACE_EVERY: Duration = Duration::from_secs(1);
 /// Minimum batches per partition in a warm-up. Kafka 4.1 creates a partition's indexes on its first
@@ -34,6 +38,8 @@ pub struct RunDriver<'a> {
     pub(super) job: Job<'a>,
     pub measuring_since: Duration,
     pub outcome: Outcome,
+    /// The number of aborted records at each of `Outcome::samples`.
+    pub aborted: Vec<u64>,
     /// The producers' and the consumers' latencies of the current second, and when it began.
     acknowledged: Latencies,
     received: Latencies,
@@ -46,12 +52,15 @@ impl<'a> RunDriver<'a> {
     /// Creates the driver. Without a warm-up, measurement starts with the first request.
     pub fn new(job: &Job<'a>) -> Self {
         if job.plan.warm_up.is_zero() && job.plan.lead.is_zero() {
-            job.shared.enter(Phase::Measure);
+            // Bursts begin together, once all producers are connected.
+            job.shared
+                .enter(job.plan.burst.map_or(Phase::Measure, |_| Phase::Drain));
         }
         Self {
             job: *job,
             measuring_since: Duration::ZERO,
             outcome: Outcome::default(),
+            aborted: Vec::new(),
             acknowledged: Latencies::with_digits(2),
             received: Latencies::with_digits(2),
             second_since: Duration::ZERO,
@@ -65,6 +74,7 @@ impl<'a> RunDriver<'a> {
         observer: &mut dyn Observer,
     ) -> (ProducerResult, Vec<GroupResult>) {
         let job = self.job;
+        await_start(&job, observer);
         thread::scope(|scope| {
             let consumers: Vec<_> = grouped_shares(&job, cursors)
                 .into_iter()
@@ -91,6 +101,7 @@ impl<'a> RunDriver<'a> {
         observer: &mut dyn Observer,
     ) -> (ProducerResult, Vec<GroupResult>) {
         let job = self.job;
+        await_start(&job, observer);
         thread::scope(|scope| {
             let worker = scope.spawn(move || end_to_end(&job, cursors));
             self.run_phases(observer, || {}, || worker.is_finished());
@@ -108,6 +119,7 @@ impl<'a> RunDriver<'a> {
         observer: &mut dyn Observer,
     ) -> Vec<(ConsumerResult, Verdict)> {
         let job = self.job;
+        await_start(&job, observer);
         thread::scope(|scope| {
             let workers: Vec<_> = grouped_shares(&job, cursors)
                 .into_iter()
@@ -149,37 +161,65 @@ impl<'a> RunDriver<'a> {
             while !is_over() && !observer.is_warm() {
                 self.wait(observer, after(PACE_EVERY), is_over);
             }
-            if matches!(plan.workload, Workload::Produce | Workload::Both) {
-                shared.advance(Phase::Drain);
-                self.wait(observer, after(DRAIN_TIMEOUT), || {
-                    is_over() || is_drained(&job)
-                });
-            }
+        }
+        let produces = matches!(plan.workload, Workload::Produce | Workload::Both);
+        if produces && (!plan.warm_up.is_zero() || plan.burst.is_some()) {
+            shared.advance(Phase::Drain);
+            self.wait(observer, after(DRAIN_TIMEOUT), || {
+                is_over() || is_drained(&job)
+            });
         }
         if !plan.lead.is_zero() {
             shared.advance(Phase::Before);
             self.wait(observer, after(plan.lead), is_over);
         }
+        if shared.is_interrupted() {
+            return;
+        }
         observer.measuring_begins();
-        self.measuring_since = Duration::from_nanos(shared.now_ns());
-        // A worker that failed has stopped the run already.
-        shared.advance(Phase::Measure);
+        let stop_ns = self.begin_measurement();
         on_measure();
-        let stop_ns = match plan.length {
-            Length::Time(time) => after(time),
-            Length::Records(_) => u64::MAX,
-        };
+        let first = EndOffsets::request(&job);
         self.wait(observer, stop_ns, is_over);
         shared.enter(Phase::Stop);
         let elapsed = Duration::from_nanos(shared.now_ns());
+        let last = EndOffsets::request(&job);
         observer.measuring_ends();
+        let [first, last] = [first, last].map(|it| it?.wait());
+        self.outcome.offsets_measured = first.zip(last).map(|it| it.0..it.1);
         self.outcome.elapsed = elapsed.saturating_sub(self.measuring_since);
+    }
+
+    /// Enters the measurement, and returns when it must stop.
+    fn begin_measurement(&mut self) -> u64 {
+        let Job { plan, shared, .. } = self.job;
+        let (mut since_ns, mut since) = (shared.now_ns(), SystemTime::now());
+        let mut length_ns = match plan.length {
+            Length::Time(time) => time.as_nanos() as u64,
+            Length::Records(_) => u64::MAX,
+        };
+        if let Some(bursts) = Bursts::of(plan) {
+            since_ns = (since_ns + BURST_NOTICE_NS).next_multiple_of(1_000);
+            since += Duration::from_nanos(BURST_NOTICE_NS);
+            length_ns = bursts
+                .count(plan.length)
+                .map_or(length_ns, |it| bursts.start_ns(it));
+            shared.start_bursts(bursts, since_ns);
+        }
+        self.measuring_since = Duration::from_nanos(since_ns);
+        self.outcome.measured_from = Some(since);
+        // A worker that failed has stopped the run already.
+        shared.advance(Phase::Measure);
+        since_ns.saturating_add(length_ns)
     }
 
     /// Reports progress until `until_ns`, or until `is_done` holds.
     fn wait(&mut self, observer: &mut dyn Observer, until_ns: u64, is_done: impl Fn() -> bool) {
         loop {
             let now = self.job.shared.now_ns();
+            if interrupt::poll(self.job.shared, observer).is_some() {
+                self.job.shared.enter(Phase::Stop);
+            }
             if now >= until_ns || is_done() {
                 return;
             }
@@ -238,6 +278,7 @@ impl<'a> RunDriver<'a> {
             tick.consumed_records,
         );
         self.outcome.samples.push(sample);
+        self.aborted.push(shared.produced.aborted());
         observer.tick(&tick);
     }
 }
@@ -246,7 +287,7 @@ impl<'a> RunDriver<'a> {
 /// than later ones, so a closed-loop warm-up waits for `FIRST_BATCHES` per partition.
 fn is_warm(job: &Job<'_>) -> bool {
     let is_closed = job.plan.workload == Workload::Produce && job.rate.is_none();
-    let first = FIRST_BATCHES * job.plan.all_partitions() * u64::from(job.batches.records);
+    let first = FIRST_BATCHES * job.plan.part_partitions() * u64::from(job.batches.records);
     !is_closed || job.shared.produced.records() >= first
 }
 
@@ -255,7 +296,13 @@ fn is_warm(job: &Job<'_>) -> bool {
 fn is_drained(job: &Job<'_>) -> bool {
     let Job { plan, shared, .. } = job;
     let tailing = tailing_groups(plan);
-    !shared.is_busy() && shared.consumed.records() >= shared.produced.records() * u64::from(tailing)
+    let readable = || {
+        shared
+            .produced
+            .records()
+            .saturating_sub(shared.produced.aborted())
+    };
+    !shared.is_busy() && shared.consumed.records() >= readable() * u64::from(tailing)
 }
 
 /// A group index and the result of one of that group's consumers.

@@ -13,7 +13,7 @@ use super::sender::Job;
 /// when the batch has also been fetched.
 pub fn end_to_end(job: &Job<'_>, cursors: &[PartitionCursor]) -> (ProducerResult, ConsumerResult) {
     let partitions = job.partitioner.partitions();
-    let cursors = partitions.iter().map(|it| cursors[*it as usize]).collect();
+    let cursors = PartitionCursor::select(cursors, partitions);
     let assignment = Assignment {
         depth: Depth::Whole,
         ..Assignment::tailing(job.route.leader_of(partitions[0]), cursors)

@@ -73,6 +73,11 @@ impl LoadError {
         }
     }
 
+    /// Returns true if the broker responded with an error code.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused { .. } | Self::RefusedWithMessage { .. })
+    }
+
     pub(super) fn socket(doing: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Socket { doing, error }
     }
@@ -83,6 +88,25 @@ pub(super) fn check_code(request: &'static str, code: i16) -> Result<(), LoadErr
     match code {
         0 => Ok(()),
         code => Err(LoadError::Refused { request, code }),
+    }
+}
+
+/// Like `check_code`, for a response that may also have an error message.
+pub(super) fn check_message(
+    request: &'static str,
+    code: i16,
+    message: Option<&str>,
+) -> Result<(), LoadError> {
+    match message
+        .filter(|it| code != 0 && !it.is_empty())
+        .map(str::to_owned)
+    {
+        Some(message) => Err(LoadError::RefusedWithMessage {
+            request,
+            code,
+            message,
+        }),
+        None => check_code(request, code),
     }
 }
 

@@ -13,7 +13,8 @@ use super::admin::{Admin, NO_LEADER, REQUEST_TIMEOUT, RETRY, leader_of, resolve}
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT, connection_config, into_data_socket};
 use super::{LoadError, Plan};
-use thalweg_client::{Connection, Connector, LATEST, Retry, Stream, by_leader};
+use thalweg_client::coordinator::{CoordinatorPolicy, KeyType};
+use thalweg_client::{Connection, Connector, Coordinator, LATEST, Retry, Stream, by_leader};
 
 /// Maximum producers times partitions of a small run.
 const SMALL_RUN_STREAMS_MAX: u64 = 256;
@@ -28,6 +29,8 @@ pub const IN_FLIGHT_MAX: usize = 5;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The handshake timeout for other admin requests, after which the next broker is tried.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The response timeout for JoinGroup, longer than a rebalance may take.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The brokers of a run, and the identity with which it connects to them.
 #[derive(Clone)]
@@ -42,6 +45,28 @@ impl Brokers {
     pub fn connect(&self, address: SocketAddr, timeout: Duration) -> Result<Connection, LoadError> {
         let config = connection_config(timeout);
         Ok(self.connector.open(address, config)?)
+    }
+
+    /// Returns a handle to the coordinator of `key`. It retries the error codes for which
+    /// `retries_code` holds, and lost connections only in a replicated run.
+    pub fn coordinator(
+        &self,
+        plan: &Plan,
+        kind: KeyType,
+        key: &str,
+        timeout: Duration,
+        retries_code: fn(i16) -> bool,
+    ) -> Coordinator {
+        let mut connector = self.connector.clone();
+        connector.config = connection_config(timeout);
+        let servers = Vec::from_iter(self.addresses.iter().map(SocketAddr::to_string));
+        let policy = CoordinatorPolicy {
+            retry: RETRY,
+            retries_code,
+            reconnects: plan.is_replicated(),
+            join_timeout: JOIN_TIMEOUT,
+        };
+        Coordinator::unconnected(&connector, &servers.join(","), kind, key, policy)
     }
 
     /// Opens an admin connection. In a replicated run, a broker that is slow to respond to the

@@ -9,10 +9,17 @@ pub const CORRELATION_AT: usize = 8;
 pub const CLIENT_ID: &str = "loadgen";
 
 /// Appends the request header and the Produce fields that precede the topics.
-pub fn push_produce_head(out: &mut Vec<u8>, encoding: Encoding, acks: i16) {
+pub fn push_produce_head(
+    out: &mut Vec<u8>,
+    encoding: Encoding,
+    acks: i16,
+    transactional_id: Option<&str>,
+) {
     push_header(out, encoding, PRODUCE, encoding.produce());
-    // No transactional id.
-    encoding.push_null_text(out);
+    match transactional_id {
+        Some(id) => encoding.push_text(out, id),
+        None => encoding.push_null_text(out),
+    }
     out.extend_from_slice(&acks.to_be_bytes());
     out.extend_from_slice(&TIMEOUT_MS.to_be_bytes());
 }

@@ -11,7 +11,9 @@ use thalweg_client::admin::configs::number_of;
 use thalweg_client::admin::durability::{self, FLUSH_MESSAGES, FLUSH_MS};
 use thalweg_client::{RoutingTable, requests};
 use thalweg_wire::messages::MetadataResponse;
-use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+use thalweg_wire::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 
 /// The newest version that Kafka 2.4 supports.
 const DESCRIBE_CONFIGS_VERSION: i16 = 2;
@@ -151,16 +153,25 @@ impl Admin {
         factor.ok_or(LoadError::Reply("a new topic without replicas"))
     }
 
+    /// Describes some configs of `topics`. A broker that lacks or denies DescribeConfigs can still
+    /// be measured, so that is no error.
+    pub(super) fn topic_configs(
+        &mut self,
+        topics: &[&str],
+        keys: &[&str],
+    ) -> Result<Vec<DescribeConfigsResult>, LoadError> {
+        let request = requests::topic_configs(topics.iter().copied(), keys);
+        match self.call(&request, DESCRIBE_CONFIGS_VERSION) {
+            Err(LoadError::Version { .. }) => Ok(Vec::new()),
+            response => Ok(response?.results),
+        }
+    }
+
     /// Reads the guarantees of a plan whose topics exist.
     pub(super) fn guarantees(&mut self, plan: &Plan) -> Result<Guarantees, LoadError> {
         let topic = self.describe(plan, 0..1)?;
         let keys = [MIN_IN_SYNC, FLUSH_MESSAGES, FLUSH_MS];
-        let request = requests::topic_configs([plan.topic_name(0).as_str()], &keys);
-        // A broker that lacks or denies DescribeConfigs can still be measured.
-        let results = match self.call(&request, DESCRIBE_CONFIGS_VERSION) {
-            Err(LoadError::Version { .. }) => Vec::new(),
-            response => response?.results,
-        };
+        let results = self.topic_configs(&[&plan.topic_name(0)], &keys)?;
         let configs = results.first().map_or(&[][..], |it| &it.configs);
         Ok(Guarantees::new(plan, &topic, configs))
     }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use thalweg_base::IdMap;
 
 pub use batch_log::{BatchLog, StoredBatch};
+pub use merge::Deliveries;
 
 /// Maximum number of example violations in a verdict.
 const EXAMPLES_MAX: usize = 8;
@@ -19,6 +20,8 @@ const GAPS_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub streams: IdMap<u32, BatchLog>,
+    /// The batches of aborted transactions, which no reader may see.
+    pub aborted: IdMap<u32, BatchLog>,
     /// Each partition's log start offset; retention deleted earlier records. Empty without
     /// retention.
     pub log_starts: Vec<i64>,
@@ -28,17 +31,27 @@ impl Ledger {
     /// Returns the ledger restricted to the `wanted` partitions, out of `all` in total.
     pub fn of_partitions(&self, wanted: impl Iterator<Item = u32>, all: u32) -> Self {
         let wanted: HashSet<u32> = wanted.collect();
-        let streams = self
-            .streams
-            .iter()
-            .filter(|(stream, _)| wanted.contains(&(*stream % all)));
-        let streams = streams
-            .map(|(stream, batches)| (*stream, batches.clone()))
-            .collect();
+        let select = |logs: &IdMap<u32, BatchLog>| {
+            let logs = logs
+                .iter()
+                .filter(|(stream, _)| wanted.contains(&(*stream % all)));
+            logs.map(|(stream, batches)| (*stream, batches.clone()))
+                .collect()
+        };
         Self {
-            streams,
+            streams: select(&self.streams),
+            aborted: select(&self.aborted),
             log_starts: Vec::new(),
         }
+    }
+
+    /// Returns the number of records in each of `all` partitions.
+    pub fn partition_records(&self, all: u32) -> Vec<u64> {
+        let mut records = vec![0; all as usize];
+        for (stream, batches) in &self.streams {
+            records[(stream % all) as usize] += batches.iter().map(|it| it.count).sum::<u64>();
+        }
+        records
     }
 
     fn has_expired(&self, stream: u32, offset: i64) -> bool {
@@ -59,7 +72,7 @@ pub struct Verdict {
     pub duplicated: u64,
     /// Records that were read after a later record of their stream.
     pub reordered: u64,
-    /// Records whose bytes differ from those sent.
+    /// Records whose bytes differ from those sent, or whose transaction was aborted.
     pub corrupt: u64,
     /// Records read at an offset other than the acknowledged one, in the wrong partition, or after
     /// a gap.
@@ -125,6 +138,10 @@ pub struct ReadHistory {
     streams: IdMap<u32, StreamHistory>,
     /// The batches' base offsets as read, to compare with the acknowledged ones.
     offsets: IdMap<u32, BatchLog>,
+    /// The batches that the broker listed as aborted.
+    skipped: IdMap<u32, BatchLog>,
+    /// The number of records of other writers.
+    pub foreign: u64,
 }
 
 #[derive(Debug, Default)]
@@ -164,6 +181,18 @@ impl ReadHistory {
         stream.next = stream.next.max(end);
     }
 
+    /// Records that the broker listed a batch as aborted. It leaves no gap, of which a run would
+    /// have more than are tracked.
+    pub fn skip(&mut self, stream: u32, batch: StoredBatch) {
+        self.records(RecordRange {
+            stream,
+            first: batch.first,
+            count: batch.count,
+        });
+        self.verdict.read -= batch.count;
+        self.skipped.entry(stream).or_default().push(batch);
+    }
+
     pub fn corrupt(&mut self, count: u64, partition: u32, offset: i64) {
         self.verdict.corrupt += count;
         self.verdict
@@ -185,16 +214,24 @@ impl ReadHistory {
     }
 
     pub fn absorb(&mut self, other: Self) {
-        self.verdict.absorb(other.verdict);
-        self.streams.extend(other.streams);
-        self.add_offsets(other.offsets);
+        let streams = self.absorb_batches(other);
+        self.streams.extend(streams);
     }
 
-    fn add_offsets(&mut self, offsets: IdMap<u32, BatchLog>) {
-        for (stream, batches) in offsets {
-            let log = self.offsets.entry(stream).or_default();
-            batches.iter().for_each(|it| log.push(it));
+    /// Adds all of `other` but the positions that it has read, and returns those.
+    fn absorb_batches(&mut self, other: Self) -> IdMap<u32, StreamHistory> {
+        self.verdict.absorb(other.verdict);
+        self.foreign += other.foreign;
+        for (logs, more) in [
+            (&mut self.offsets, other.offsets),
+            (&mut self.skipped, other.skipped),
+        ] {
+            for (stream, batches) in more {
+                let log = logs.entry(stream).or_default();
+                batches.iter().for_each(|it| log.push(it));
+            }
         }
+        other.streams
     }
 
     /// Verifies the reads against `ledger`. If `complete`, the reader reached the end, so all
@@ -204,12 +241,26 @@ impl ReadHistory {
         for (stream, batches) in &ledger.streams {
             let acked = Vec::from_iter(batches.iter());
             verdict.acknowledged += acked.iter().map(|it| it.count).sum::<u64>();
-            for read in self
-                .offsets
-                .get(stream)
-                .into_iter()
-                .flat_map(BatchLog::iter)
-            {
+            let aborted = Vec::from_iter(batches_of(&ledger.aborted, *stream));
+            for skipped in batches_of(&self.skipped, *stream) {
+                count_gap(
+                    ledger,
+                    &acked,
+                    *stream,
+                    &(skipped.first..skipped.end()),
+                    &mut verdict,
+                );
+            }
+            for read in batches_of(&self.offsets, *stream) {
+                if batches_from(&aborted, read.first)
+                    .first()
+                    .is_some_and(|it| it.first < read.end())
+                {
+                    verdict.corrupt += read.count;
+                    verdict
+                        .example(|| format!("{read:?} of stream {stream} was aborted, but read"));
+                    continue;
+                }
                 check_offset(&acked, *stream, read, &mut verdict);
             }
             let nothing = StreamHistory::default();
@@ -229,6 +280,10 @@ impl ReadHistory {
         }
         verdict
     }
+}
+
+fn batches_of(logs: &IdMap<u32, BatchLog>, stream: u32) -> impl Iterator<Item = StoredBatch> {
+    logs.get(&stream).into_iter().flat_map(BatchLog::iter)
 }
 
 /// Returns the batches from the first one that ends after `position`.

@@ -31,6 +31,7 @@ mod reader;
 mod responses;
 
 pub mod admin;
+mod existing;
 mod guarantees;
 mod latencies;
 mod measure;
@@ -38,19 +39,25 @@ mod observer;
 mod outcome;
 pub mod process;
 
+mod assignee;
 mod consumer;
 mod consumer_group;
 mod coordinator;
 mod driver;
+mod end_offsets;
 mod end_to_end;
 mod fetch_session;
 mod follow;
+mod group_setup;
 mod groups;
+mod interrupt;
+mod isolation;
 mod member;
 mod producer;
 mod rate;
 mod replay;
 mod sender;
+mod share_consumer;
 mod sink;
 mod verify;
 

@@ -1,10 +1,11 @@
 //! The phases, counters and latency histograms of a run.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use super::burst::{Arrivals, Bursts};
 use super::latencies::Latencies;
 use super::stamp::waited_ns;
 use thalweg_client::lock;
@@ -48,6 +49,9 @@ pub struct Shared {
     is_settled: AtomicBool,
     /// The number of `Busy` guards.
     busy: AtomicU64,
+    interrupted_at: OnceLock<Instant>,
+    /// The measured bursts, and when the first is due.
+    bursts: OnceLock<(Bursts, u64)>,
     pub produced: Meter,
     pub consumed: Meter,
 }
@@ -66,6 +70,8 @@ impl Drop for Busy<'_> {
 pub struct Meter {
     records: AtomicU64,
     bytes: AtomicU64,
+    /// Those of the produced records whose transaction was aborted.
+    aborted: AtomicU64,
     recent: Mutex<Option<Latencies>>,
     pub samples_records: bool,
     sampled: Mutex<Vec<RecordTimes>>,
@@ -93,6 +99,10 @@ pub struct Side {
     pub overdue: u64,
     /// The delay of each send behind its schedule. Open loop only.
     pub slips: Latencies,
+    /// The produced records whose transaction was aborted.
+    pub aborted: u64,
+    /// What has arrived of each burst.
+    pub bursts: Vec<Arrivals>,
 }
 
 /// The statistics that one worker thread collects.
@@ -119,6 +129,8 @@ impl Shared {
             stopped_ns: AtomicU64::new(u64::MAX),
             is_settled: AtomicBool::new(false),
             busy: AtomicU64::new(0),
+            interrupted_at: OnceLock::new(),
+            bursts: OnceLock::new(),
             produced: Meter::default(),
             consumed: Meter::default(),
         }
@@ -140,7 +152,7 @@ impl Shared {
 
     /// Advances to `phase`, unless the run is already in a later one.
     pub fn advance(&self, phase: Phase) {
-        self.phase.fetch_max(phase as u8, Ordering::Relaxed);
+        self.phase.fetch_max(phase as u8, Ordering::Release);
     }
 
     /// Returns the time at which the run stopped, or `u64::MAX` if it has not.
@@ -155,6 +167,27 @@ impl Shared {
 
     pub fn is_busy(&self) -> bool {
         self.busy.load(Ordering::Acquire) > 0
+    }
+
+    pub fn interrupt(&self) {
+        self.interrupted_at.get_or_init(Instant::now);
+    }
+
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupted_at.get().is_some()
+    }
+
+    pub fn interrupted_for(&self) -> Option<Duration> {
+        self.interrupted_at.get().map(Instant::elapsed)
+    }
+
+    /// Makes the first measured burst due at `start_ns`, a whole number of microseconds.
+    pub fn start_bursts(&self, bursts: Bursts, start_ns: u64) {
+        self.bursts.get_or_init(|| (bursts, start_ns));
+    }
+
+    pub fn bursts(&self) -> Option<(Bursts, u64)> {
+        self.bursts.get().copied()
     }
 
     pub fn settle(&self) {
@@ -181,6 +214,10 @@ impl Meter {
 
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn aborted(&self) -> u64 {
+        self.aborted.load(Ordering::Relaxed)
     }
 
     /// Takes the latencies published since the last call.
@@ -219,6 +256,8 @@ impl Default for Side {
             repeated: 0,
             overdue: 0,
             slips: Latencies::with_digits(2),
+            aborted: 0,
+            bursts: Vec::new(),
         }
     }
 }
@@ -238,6 +277,10 @@ impl Side {
         self.last_ns = self.last_ns.max(other.last_ns);
         self.repeated += other.repeated;
         self.overdue += other.overdue;
+        self.aborted += other.aborted;
+        for (burst, arrivals) in other.bursts.iter().enumerate() {
+            Arrivals::add(&mut self.bursts, burst, *arrivals);
+        }
     }
 }
 
@@ -274,6 +317,9 @@ impl<'a> Tally<'a> {
         self.meter.bytes.fetch_add(bytes, Ordering::Relaxed);
         let silence = now_ns.saturating_sub(self.reply_ns);
         self.reply_ns = now_ns;
+        if records == 0 {
+            self.publish_due(now_ns);
+        }
         let before = std::mem::replace(&mut self.phase, self.shared.phase());
         match self.phase {
             Phase::WarmUp | Phase::Drain => return false,
@@ -305,8 +351,14 @@ impl<'a> Tally<'a> {
         } else {
             self.recent.saturating_record_n(ns, count)
         }
-        if self.reply_ns - self.shown_ns > SHOW_EVERY_NS {
-            self.shown_ns = self.reply_ns;
+        self.publish_due(self.reply_ns);
+    }
+
+    /// Publishes the recent latencies if it is time. An idle worker calls it too, or the end of a
+    /// burst would be reported with the next one.
+    pub fn publish_due(&mut self, now_ns: u64) {
+        if now_ns.saturating_sub(self.shown_ns) > SHOW_EVERY_NS && !self.samples.is_empty() {
+            self.shown_ns = now_ns;
             self.meter.publish(&self.samples, &self.recent);
             self.samples.clear();
             if !self.recent.is_empty() {
@@ -321,6 +373,9 @@ impl<'a> Tally<'a> {
         if self.meter.samples_records {
             self.sample_records(due_us, now_ns);
         }
+        if let Some((bursts, start_ns)) = self.shared.bursts() {
+            self.count_arrivals(bursts, start_ns, due_us, now_ns);
+        }
         while let Some(oldest) = due_us.first() {
             let ns = waited_ns(*oldest, now_ns);
             let within_us = (ns / SAMPLE_PRECISION / 1_000) as u32;
@@ -328,6 +383,29 @@ impl<'a> Tally<'a> {
             let count = due_us.iter().take_while(is_near).count();
             self.latency(ns, count as u64);
             due_us = &due_us[count..];
+        }
+    }
+
+    fn count_arrivals(&mut self, bursts: Bursts, start_ns: u64, due_us: &[u32], now_ns: u64) {
+        let last_ns = now_ns.saturating_sub(start_ns);
+        let whole_ns = last_ns / 1_000 * 1_000;
+        for due in due_us.chunk_by(|one, next| one == next) {
+            // A record of the warm-up was due before the first burst.
+            if let Some(due_ns) = whole_ns.checked_sub(waited_ns(due[0], now_ns)) {
+                let arrivals = Arrivals {
+                    records: due.len() as u64,
+                    last_ns,
+                };
+                Arrivals::add(&mut self.side.bursts, bursts.at(due_ns) as usize, arrivals);
+            }
+        }
+    }
+
+    /// Counts acknowledged records whose transaction was aborted.
+    pub fn aborted(&mut self, records: u64) {
+        self.meter.aborted.fetch_add(records, Ordering::Relaxed);
+        if self.shared.phase() >= Phase::Measure {
+            self.side.aborted += records;
         }
     }
 

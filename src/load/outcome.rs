@@ -1,6 +1,7 @@
 //! The result of a run.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use super::groups::GroupOutcome;
@@ -52,6 +53,9 @@ pub struct Outcome {
     pub is_interrupted: bool,
     /// The wall-clock time at which the measurement began.
     pub measured_from: Option<SystemTime>,
+    /// The sum of the end offsets of all parts' partitions when the measurement began and ended.
+    /// Only a part that produces while it is measured has it, and only if the broker told in time.
+    pub offsets_measured: Option<Range<u64>>,
     /// The brokers in the cluster's metadata.
     pub nodes: u32,
     /// The average size of a batch before compression.

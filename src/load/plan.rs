@@ -90,6 +90,8 @@ pub struct Plan {
     pub replicas: u16,
     /// The configs of every topic.
     pub configs: Vec<(String, String)>,
+    /// Further configs of the topics that the run creates. An existing topic may have other values.
+    pub default_configs: Vec<(String, String)>,
     pub workload: Workload,
     /// The size of record values. Framing adds 8 to 10 bytes.
     pub record_bytes: RecordSizes,
@@ -180,6 +182,7 @@ impl Plan {
             partitions: 6,
             replicas: 1,
             configs: Vec::new(),
+            default_configs: Vec::new(),
             workload: Workload::Produce,
             record_bytes: RecordSizes::Fixed(ByteCount(100)),
             keys: Keys::None,

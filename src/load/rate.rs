@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use super::burst::Bursts;
 use super::producer::ProducerResult;
-use super::{Length, Outcome, Plan, Workload};
+use super::{Length, Outcome, Plan, Side, Workload};
 
 /// The wait, beyond the linger, that is ordinary for a record.
 const ORDINARY_WAIT: Duration = Duration::from_millis(100);
@@ -38,8 +39,14 @@ pub fn tailing_groups(plan: &Plan) -> u32 {
     }
 }
 
-/// Returns the fraction of the plan's rate that both producers and consumers kept.
-pub fn rate_kept(plan: &Plan, produced: &ProducerResult, outcome: &Outcome) -> Option<f64> {
+/// Returns the fraction of the plan's rate that both producers and consumers kept. `aborted` has
+/// the number of aborted records, which no consumer gets, at each of the outcome's samples.
+pub fn rate_kept(
+    plan: &Plan,
+    produced: &ProducerResult,
+    outcome: &Outcome,
+    aborted: &[u64],
+) -> Option<f64> {
     let rate = plan.rate? as f64;
     let started = Duration::from_nanos(produced.totals.started_ns);
     let records = produced.side.records as f64;
@@ -54,18 +61,74 @@ pub fn rate_kept(plan: &Plan, produced: &ProducerResult, outcome: &Outcome) -> O
         }
     };
     let groups = u64::from(tailing_groups(plan));
-    let measured = outcome.samples.iter().filter(|it| it.0 >= started);
-    let progress = measured.map(|(at, acknowledged, consumed)| {
-        let delivered = consumed.checked_div(groups).unwrap_or(u64::MAX);
+    let measured = outcome
+        .samples
+        .iter()
+        .zip(aborted)
+        .filter(|it| it.0.0 >= started);
+    let progress = measured.map(|((at, acknowledged, consumed), aborted)| {
+        let delivered = consumed
+            .checked_div(groups)
+            .map_or(u64::MAX, |it| it + aborted);
         (at.as_secs_f64(), delivered.min(*acknowledged) as f64 / rate)
     });
-    let tolerance = overdue_after(plan).as_secs_f64() + 1.0 / rate;
+    // The lag rises and falls by a period of bursts, and by the length of a transaction.
+    let period =
+        plan.burst.map(|it| it.every).unwrap_or_default() + plan.transaction.unwrap_or_default();
+    let tolerance = (overdue_after(plan) + period).as_secs_f64() + 1.0 / rate;
     let by_trend = share_by_trend(&Vec::from_iter(progress), tolerance);
+    if let (Some(bursts), Length::Time(_)) = (Bursts::of(plan), plan.length) {
+        return Some(by_trend.min(share_of_bursts(plan, bursts, &produced.side, outcome)));
+    }
     Some(if missed > 0.0 {
         by_trend.min(records / (records + missed))
     } else {
         by_trend
     })
+}
+
+/// Returns the share that was delivered in time of the records that were due well before the end.
+/// A run of few bursts has no trend. A period that an interruption cut short does not count.
+fn share_of_bursts(plan: &Plan, bursts: Bursts, produced: &Side, outcome: &Outcome) -> f64 {
+    let periods = bursts.at(outcome.elapsed.as_nanos() as u64);
+    let allowed = late_after(plan) + plan.transaction.unwrap_or_default();
+    let due = bursts.due_before(outcome.elapsed.saturating_sub(allowed).as_nanos() as u64);
+    let due = due.min(bursts.first_record(periods));
+    let consumed = outcome
+        .consumed
+        .records
+        .checked_div(tailing_groups(plan).into());
+    let delivered = consumed
+        .map_or(u64::MAX, |it| it + produced.aborted)
+        .min(produced.records);
+    if delivered < due {
+        delivered as f64 / due as f64
+    } else {
+        1.0
+    }
+}
+
+/// Returns the time that each measured burst took to reach the broker and all tailing groups.
+/// `records` is the most that the producers were to send.
+pub fn drains(plan: &Plan, records: u64, outcome: &Outcome) -> Vec<Duration> {
+    let Some(bursts) = Bursts::of(plan) else {
+        return Vec::new();
+    };
+    let elapsed_ns = outcome.elapsed.as_nanos() as u64;
+    let whole = match outcome.is_interrupted || outcome.failure.is_some() {
+        true => Some(bursts.at(elapsed_ns)),
+        false => bursts.count(plan.length),
+    };
+    let records = whole.map_or(records, |it| records.min(bursts.first_record(it)));
+    // It is unknown how many records of a burst were aborted.
+    let copies = plan.abort_every.map_or(tailing_groups(plan), |_| 0);
+    let acknowledged = bursts.drains(&outcome.produced.bursts, 1, records, elapsed_ns);
+    let received = bursts.drains(&outcome.consumed.bursts, copies, records, elapsed_ns);
+    acknowledged
+        .into_iter()
+        .zip(received)
+        .map(|it| it.0.max(it.1))
+        .collect()
 }
 
 /// Compares the least lag in the last quarter of a run with that in the second; in the first, the
@@ -107,7 +170,7 @@ mod tests {
         let mut produced = ProducerResult::default();
         produced.side.records = 30_000 - late;
         produced.totals.late = late;
-        (100.0 * rate_kept(&plan, &produced, &outcome).unwrap()).round()
+        (100.0 * rate_kept(&plan, &produced, &outcome, &[0; 300]).unwrap()).round()
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::ledger::{Ledger, Verdict};
 use super::observer::Observer;
 use super::responses::Depth;
 use super::sender::Job;
-use super::verify::{Readers, verify};
+use super::verify::{Readers, Verified, verify};
 
 /// One consumer with one fetch in flight to each leader, as Kafka's clients have.
 const ONE_CONSUMER: Readers = Readers {
@@ -37,15 +37,17 @@ pub fn replay(
     observer: &mut dyn Observer,
 ) -> Result<Verdict, LoadError> {
     let mut wrongs = Verdict::default();
-    let written = ledger.streams.keys().map(|it| *it as usize % cursors.len());
-    let first = written.min().unwrap_or(0);
-    for cursors in [&cursors[first..=first], cursors] {
+    let all = job.plan.all_partitions() as u32;
+    let first = ledger.streams.keys().map(|it| it % all).min();
+    let first = PartitionCursor::select(cursors, &[first.unwrap_or(cursors[0].partition)]);
+    for cursors in [&first, cursors] {
         let partitions = cursors.iter().map(|it| it.partition);
-        let mut ledger = ledger.of_partitions(partitions, job.plan.all_partitions() as u32);
+        let mut ledger = ledger.of_partitions(partitions, all);
         let prepared = observer.before_replay();
         prepared.map_err(LoadError::socket("emptying the broker's caches"))?;
         observer.stage("replaying");
-        let (verdict, side) = verify(job, &mut ledger, cursors, ONE_CONSUMER)?;
+        let Verified { verdict, side, .. } =
+            verify(job, &mut ledger, cursors, ONE_CONSUMER, observer)?;
         observer.replayed(&Replay {
             partitions: cursors.len() as u32,
             records: side.records,

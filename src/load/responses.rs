@@ -6,7 +6,7 @@ use super::batch::{HEAD_BYTES, LENGTH_AT};
 use super::encoding::Encoding;
 use super::reader::Reader;
 use super::route::{GlobalPartition, Numbering};
-use super::sink::Sink;
+use super::sink::{Sink, is_compressed};
 
 /// Enough bytes to cover the framing and stamp of a batch's first record.
 const FIRST_RECORD_BYTES: usize = 64;
@@ -29,7 +29,7 @@ pub struct Produced {
 /// How much of each fetched batch is passed to the sink for verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// The header and first stamp, or the whole batch if it is sampled.
+    /// The header and first stamp, or the whole batch if it is sampled or compressed.
     Head,
     /// The whole batch.
     Whole,
@@ -229,10 +229,13 @@ impl<'a> Frame<'a> {
         let code = self.i16()?;
         // High watermark, last stable offset, log start offset.
         self.skip(24)?;
+        let mut aborted = Vec::new();
         for _ in 0..self.length()? {
-            self.skip(16)?;
+            let producer = self.i64()?;
+            aborted.push((self.i64()?, producer));
             self.skip_tags()?;
         }
+        sink.aborted.begin(aborted);
         // Preferred read replica.
         self.i32()?;
         let records = self.length()?;
@@ -255,16 +258,22 @@ impl<'a> Frame<'a> {
         }
         let mut left = records;
         while left > HEAD_BYTES {
-            let head = self.peek(LENGTH_AT + 4)?;
+            let head = self.peek(HEAD_BYTES)?;
+            let is_plain = !is_compressed(head);
             let length = &head[LENGTH_AT..];
             let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]);
             let total = length as usize + LENGTH_AT + 4;
+            if total < HEAD_BYTES {
+                return Err(LoadError::Reply("a batch that is shorter than its header"));
+            }
             if total > left {
                 // The last batch may be truncated at the fetch's byte limit.
                 break;
             }
             let shown = match depth {
-                Depth::Head if !sink.is_sample() => total.min(HEAD_BYTES + FIRST_RECORD_BYTES),
+                Depth::Head if is_plain && !sink.is_sample() => {
+                    total.min(HEAD_BYTES + FIRST_RECORD_BYTES)
+                }
                 Depth::Head | Depth::Whole => total,
             };
             sink.batch(partition, total, self.peek(shown)?);

@@ -80,6 +80,14 @@ impl Numbering {
         partition % self.partitions
     }
 
+    /// Splits ascending partitions into those of each topic.
+    pub fn by_topic(
+        self,
+        partitions: &[GlobalPartition],
+    ) -> impl Iterator<Item = &[GlobalPartition]> {
+        partitions.chunk_by(move |one, next| self.topic_of(*one) == self.topic_of(*next))
+    }
+
     /// Returns the id of the stream of records from `producer` to `partition`.
     pub fn stream(self, producer: u32, partition: GlobalPartition) -> u32 {
         producer * self.topics * self.partitions + partition
@@ -116,13 +124,14 @@ impl Route {
 }
 
 impl Partitioner {
-    /// Creates a partitioner for the partitions for which `is_used` holds.
+    /// Creates a partitioner for the partitions of the plan's part for which `is_used` holds.
     pub fn new(
         plan: &Plan,
         spread: Option<&KeySpread>,
         is_used: impl Fn(GlobalPartition) -> bool,
     ) -> Self {
-        let used = (0..plan.all_partitions() as u32).filter(|it| is_used(*it));
+        let used =
+            (0..plan.all_partitions() as u32).filter(|it| plan.has_partition(*it) && is_used(*it));
         let Some(spread) = spread else {
             let partitions = Vec::from_iter(used);
             return Self {

@@ -1,7 +1,7 @@
 //! A complete run: creates the topics, applies the load, verifies all records, and deletes the
 //! topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,21 +9,23 @@ use std::time::{Duration, Instant};
 use super::admin::Admin;
 use super::batch_pool::BatchPool;
 use super::consumer::PartitionCursor;
-use super::coordinator::Coordinator;
 use super::driver::{RunDriver, join_producers, start_producers};
 use super::encoding::Encoding;
 use super::follow::{Brokers, ends};
+use super::group_setup::{check_protocol, delete_groups};
 use super::groups::{GroupResults, GroupTask};
+use super::interrupt::wait_until;
 use super::ledger::{Ledger, ReadHistory};
 use super::measure::{Phase, Shared};
 use super::observer::Observer;
 use super::outcome::Outcome;
 use super::producer::ProducerResult;
-use super::rate::rate_kept;
+use super::rate::{drains, rate_kept};
 use super::records::KeySpread;
 use super::replay::replay;
 use super::route::{Partitioner, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT};
+use super::stamp::Writer;
 use super::verify::{Readers, verify};
 use super::{Batching, Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
@@ -36,10 +38,13 @@ pub fn run(
     connector: &Connector,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
+    let plan = &plan.effective();
     plan.check()?;
+    let writer = Writer::random();
     let spread = plan.keys.spread(plan.partitions);
     let mut admin = Admin::connect(plan.address, connector)?;
     let encoding = Encoding::of(&admin.connection)?;
+    check_protocol(plan, &admin.connection)?;
     admin.check_topics(plan)?;
     observer.stage("creating the topic");
     let started = Instant::now();
@@ -48,14 +53,17 @@ pub fn run(
         addresses: vec![plan.address],
         connector: connector.clone(),
     };
+    let has_run = created.is_ok();
     let ran = created.and_then(|made_in| {
         let route = admin.route(plan)?;
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
         let guarantees = Some(admin.guarantees(plan)?);
-        let outcome = run_workload(plan, spread.as_ref(), &route, encoding, observer)?;
+        let nodes = admin.brokers()? as u32;
+        let outcome = run_workload(plan, spread.as_ref(), &route, encoding, writer, observer)?;
         Ok(Outcome {
             made_in,
+            nodes,
             described_in,
             rate_wanted: plan.rate,
             guarantees,
@@ -64,17 +72,24 @@ pub fn run(
         })
     });
     // Clean up after a failure too, since the broker may be in production use.
-    if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
-        let mut groups = ran.iter().flat_map(|it| &it.groups);
+    if !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
         // A broker with outdated metadata hides an existing topic from `check_topics`.
         let topics = &admin.created;
         // The first connection is closed if its broker is down, or the run outlasted its idle
         // timeout.
-        let deleted = brokers.with_admin(plan, |admin| admin.delete_named(topics));
-        let delete = |group| Coordinator::new(plan, &brokers, group, RESPONSE_TIMEOUT).delete();
-        let deleted = deleted.and_then(|()| groups.try_for_each(|it| delete(&it.name)));
+        let mut deleted = match plan.keep_topic {
+            true => Ok(()),
+            false => brokers.with_admin(plan, |admin| admin.delete_named(topics)),
+        };
+        // After a lost connection, looking for coordinators would only time out.
+        if has_run && !ran.as_ref().is_err_and(LoadError::is_retriable) {
+            deleted = deleted.and_then(|()| delete_groups(plan, &brokers, writer));
+        }
         // The report of an aborted run matters more than a failed cleanup.
-        if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
+        if ran
+            .as_ref()
+            .is_ok_and(|it| it.failure.is_none() && !it.is_interrupted)
+        {
             deleted?;
         }
     }
@@ -87,15 +102,21 @@ fn run_workload(
     spread: Option<&KeySpread>,
     route: &Route,
     encoding: Encoding,
+    writer: Writer,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let records_max = match plan.batching {
         Batching::Java | Batching::Librdkafka => u32::MAX,
         Batching::Fixed if plan.scope.is_sticky(plan) => plan.batch_records_max(1),
-        Batching::Fixed => plan.batch_records_max(route.leaders.len()),
+        Batching::Fixed => {
+            let leaders = (0..)
+                .zip(&route.led_by)
+                .filter(|it| plan.has_partition(it.0));
+            plan.batch_records_max(BTreeSet::from_iter(leaders.map(|it| it.1)).len())
+        }
     };
-    let batches = &BatchPool::new(plan, spread, records_max);
-    let cursors = cursors(&ends(plan, route)?, &[]);
+    let batches = &BatchPool::new(plan, spread, records_max, writer);
+    let cursors = cursors(plan, &ends(plan, route)?);
     let idle: Vec<Stream> = (0..plan.idle)
         .map(|_| route.brokers.connect(plan.address, RESPONSE_TIMEOUT))
         .map(|connection| connection.map(Connection::into_stream))
@@ -119,10 +140,16 @@ fn run_workload(
     };
     drop(idle);
     let mut outcome = ran?;
+    outcome.is_interrupted = shared.is_interrupted();
+    let is_empty = outcome.produced.records + outcome.consumed.records == 0;
+    if outcome.is_interrupted && is_empty && outcome.verdict.holds() {
+        return Err(outcome.failure.unwrap_or(LoadError::Interrupted));
+    }
     // The mean would hide the size of a batch that was refused as too large.
     if outcome.batch_records == 0 || !outcome.produced.errors.is_empty() {
         outcome.batch_records = batches.records;
         outcome.batch_bytes = ByteCount(batches.batch_bytes);
+        outcome.uncompressed_batch_bytes = ByteCount(batches.uncompressed_bytes);
     }
     Ok(outcome)
 }
@@ -165,9 +192,9 @@ fn live(
         Workload::Both if plan.joins => {
             let task = match plan.backlog.0 {
                 0 => GroupTask::Follow,
-                _ => GroupTask::CatchUp(filled.totals.records),
+                _ => GroupTask::CatchUp(filled.readable()),
             };
-            let results = driver.with_groups(cursors, task, observer);
+            let results = driver.with_groups(cursors, task, observer)?;
             return verify_groups(&job, driver, results, filled, cursors, observer);
         }
         Workload::Produce | Workload::Both | Workload::Consume => {
@@ -215,14 +242,31 @@ fn close_measurement(
     produced: ProducerResult,
     outcome: &mut Outcome,
 ) -> Ledger {
+    let Job {
+        plan,
+        shared,
+        quota,
+        ..
+    } = driver.job;
     // A run with a fixed record count ends at its last response.
-    if matches!(driver.job.plan.length, Length::Records(_)) {
+    if matches!(plan.length, Length::Records(_)) {
         let last = Duration::from_nanos(produced.side.last_ns.max(outcome.consumed.last_ns));
         outcome.elapsed = last.saturating_sub(driver.measuring_since);
     }
-    outcome.rate_kept = rate_kept(driver.job.plan, &produced, outcome);
+    if let (Some(_), Some(rate), Length::Records(_)) = (plan.burst, plan.rate, plan.length) {
+        // Without the pause after the last burst, the rate would exceed the one that was offered.
+        let scheduled = Duration::from_secs_f64(produced.side.records as f64 / rate as f64);
+        if !shared.is_interrupted() {
+            outcome.elapsed = outcome.elapsed.max(scheduled);
+        }
+    }
+    outcome.rate_kept = rate_kept(plan, &produced, outcome, &driver.aborted);
     outcome.produced.absorb(&produced.side);
-    build_ledger(produced, outcome)
+    let ledger = build_ledger(plan, produced, outcome);
+    outcome.is_interrupted = shared.is_interrupted();
+    let records = quota.map_or(u64::MAX, |it| it.saturating_mul(plan.producers.into()));
+    outcome.drains = drains(plan, records, outcome);
+    ledger
 }
 
 /// Verifies the log, and separately each group that tailed it.
@@ -240,6 +284,7 @@ fn verify_groups(
     let produced = std::mem::take(&mut results.produced);
     let mut ledger = close_measurement(&driver, produced, &mut outcome);
     ledger.streams.extend(filled.streams);
+    ledger.aborted.extend(filled.aborted);
     read_back(job, &mut ledger, cursors, &mut outcome, observer)?;
     outcome.add_groups(results.verify(&ledger, outcome.failure.is_none()));
     Ok(outcome)
@@ -268,7 +313,17 @@ fn fill(
         quota: Some(records.div_ceil(producers.len() as u64)),
         ..*job
     };
-    let mut end = thread::scope(|scope| join_producers(start_producers(scope, fill, producers)));
+    let mut end = thread::scope(|scope| {
+        let producers = start_producers(scope, fill, producers);
+        wait_until(job.shared, observer, Duration::ZERO, || {
+            producers.iter().all(|it| it.is_finished())
+        });
+        filling.enter(Phase::Stop);
+        join_producers(producers)
+    });
+    if job.shared.is_interrupted() {
+        return Err(LoadError::Interrupted);
+    }
     let refusal = end.side.errors.keys().next().map(|&code| {
         let request = "Produce";
         LoadError::Refused { request, code }
@@ -284,16 +339,24 @@ fn consume(
 ) -> Result<Outcome, LoadError> {
     let produced = fill(job, job.plan.fill, 0..job.plan.producers, observer)?;
     let mut outcome = Outcome::default();
-    let mut ledger = build_ledger(produced, &mut outcome);
+    let records = produced.readable();
+    let mut ledger = build_ledger(job.plan, produced, &mut outcome);
+    outcome.partition_records = ledger.partition_records(job.plan.all_partitions() as u32);
     observer.stage("verifying the filled topic");
-    outcome.verdict = verify(job, &mut ledger, cursors, Readers::of(job))?.0;
+    let verified = verify(job, &mut ledger, cursors, Readers::of(job), observer)?;
+    (outcome.verdict, outcome.foreign_records) = (verified.verdict, verified.foreign);
     let ends = ends(job.plan, job.route)?;
     if job.plan.joins {
-        return read_once(job, cursors, &ends, outcome, &ledger, observer);
+        let task = GroupTask::ReadOnce(&ends, records);
+        return read_once(job, cursors, task, outcome, &ledger, observer);
     }
 
     observer.stage("reading the topic repeatedly");
-    let filled = self::cursors(&starts(cursors), &ends);
+    let to_end = |it: &PartitionCursor| PartitionCursor {
+        end: ends[it.partition as usize],
+        ..*it
+    };
+    let filled = Vec::from_iter(cursors.iter().map(to_end));
     let mut driver = RunDriver::new(job);
     driver.outcome = outcome;
     let read = driver.read_repeatedly(&filled, &ledger, observer);
@@ -310,7 +373,7 @@ fn consume(
 fn read_once(
     job: &Job<'_>,
     cursors: &[PartitionCursor],
-    ends: &[i64],
+    task: GroupTask<'_>,
     outcome: Outcome,
     ledger: &Ledger,
     observer: &mut dyn Observer,
@@ -325,7 +388,7 @@ fn read_once(
     };
     let mut driver = RunDriver::new(&job);
     driver.outcome = outcome;
-    let mut results = driver.with_groups(cursors, GroupTask::ReadOnce(ends), observer);
+    let mut results = driver.with_groups(cursors, task, observer)?;
     let mut outcome = std::mem::take(&mut driver.outcome);
     outcome.consumed = std::mem::take(&mut results.consumed);
     outcome.failure = results.failure.take();
@@ -343,45 +406,53 @@ fn read_back(
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
 ) -> Result<(), LoadError> {
+    if outcome.measured_from.is_none() {
+        return Err(LoadError::Interrupted);
+    }
+    outcome.partition_records = ledger.partition_records(job.plan.all_partitions() as u32);
     if outcome.has_lost_cluster(job.plan) {
         outcome.not_read_back = Some("the cluster is not available".to_owned());
         return Ok(());
     }
     observer.stage("reading everything back");
-    match verify(job, ledger, cursors, Readers::of(job)) {
-        Ok((verdict, _)) => outcome.verdict = verdict,
+    match verify(job, ledger, cursors, Readers::of(job), observer) {
+        Ok(it) => (outcome.verdict, outcome.foreign_records) = (it.verdict, it.foreign),
+        Err(LoadError::Interrupted) => {
+            outcome.not_read_back = Some("it took too long after the interruption".to_owned())
+        }
         Err(error) if outcome.failure.is_some() => outcome.not_read_back = Some(error.to_string()),
         Err(error) => return Err(error),
     }
-    if job.plan.replays && outcome.holds() {
-        let wrongs = replay(job, ledger, cursors, observer)?;
-        outcome.verdict.add_wrongs(wrongs);
+    if job.plan.replays && outcome.holds() && !job.shared.is_interrupted() {
+        match replay(job, ledger, cursors, observer) {
+            Err(LoadError::Interrupted) => {}
+            wrongs => outcome.verdict.add_wrongs(wrongs?),
+        }
     }
     Ok(())
 }
 
 /// Returns the ledger of the producers, and adds their failure and mean batch to `outcome`.
-fn build_ledger(produced: ProducerResult, outcome: &mut Outcome) -> Ledger {
+fn build_ledger(plan: &Plan, produced: ProducerResult, outcome: &mut Outcome) -> Ledger {
     let batches = produced.totals.batches.max(1);
     outcome.batch_records = ((produced.totals.records + batches / 2) / batches) as u32;
     outcome.batch_bytes = ByteCount(produced.totals.bytes / batches);
+    outcome.uncompressed_batch_bytes = ByteCount(produced.totals.uncompressed_bytes / batches);
+    outcome.transactions = plan.transaction.map(|_| produced.transactions);
     outcome.failure = produced.failure.or(outcome.failure.take());
     Ledger {
         streams: produced.streams,
+        aborted: produced.aborted,
         log_starts: Vec::new(),
     }
 }
 
-fn starts(cursors: &[PartitionCursor]) -> Vec<i64> {
-    cursors.iter().map(|cursor| cursor.next).collect()
-}
-
-/// Returns a cursor for each partition. One that `ends` lacks has no end.
-fn cursors(starts: &[i64], ends: &[i64]) -> Vec<PartitionCursor> {
-    let cursor = |at: usize| PartitionCursor {
-        partition: at as u32,
-        next: starts[at],
-        end: ends.get(at).copied().unwrap_or(i64::MAX),
-    };
-    (0..starts.len()).map(cursor).collect()
+/// Returns a cursor without an end for each partition of the plan's part.
+fn cursors(plan: &Plan, starts: &[i64]) -> Vec<PartitionCursor> {
+    let in_part = (0..).zip(starts).filter(|it| plan.has_partition(it.0));
+    Vec::from_iter(in_part.map(|(partition, next)| PartitionCursor {
+        partition,
+        next: *next,
+        end: i64::MAX,
+    }))
 }

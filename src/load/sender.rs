@@ -37,6 +37,14 @@ pub struct Job<'a> {
 }
 
 impl Job<'_> {
+    /// Returns the transactional id of `producer`, which no other run has.
+    pub fn transactional_id(&self, producer: u32) -> String {
+        format!(
+            "{}-{}-producer-{producer}",
+            self.plan.topic, self.batches.writer
+        )
+    }
+
     /// Returns the maximum number of batches in a request.
     pub fn request_batches(&self) -> u32 {
         let wanted = self.plan.request_batches;

@@ -1,21 +1,30 @@
 //! Receives fetched batches: checks them, counts them, and records them for verification.
 
+mod acquired;
+
 use bytes::Bytes;
 
-use super::batch::{COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LAST_DELTA_AT, MAGIC_AT};
+use super::batch::{
+    COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LAST_DELTA_AT, MAGIC_AT, PRODUCER_AT,
+};
+use super::batch_pool::TRANSACTIONAL_BIT;
 use super::consumer::PartitionCursor;
+use super::isolation::AbortedTransactions;
 use super::ledger::{ReadHistory, RecordRange, StoredBatch};
 use super::measure::Tally;
 use super::sender::Job;
-use super::stamp::Stamp;
+use super::stamp::{Stamp, Writer};
 use thalweg_base::crc::crc32c;
 use thalweg_wire::batch::{Record, records};
 
 /// The offset of the low byte of a batch's attributes, and the mask of its codec bits.
 const CODEC_AT: usize = 22;
 const CODEC_BITS: u8 = 7;
+const CONTROL_BIT: u8 = 0x20;
 /// Maximum decompression ratio. Generated text expands 3 to 5 times, so more means corruption.
 const GROWTH_MAX: usize = 1_000;
+/// The decompressed size that is allowed at any ratio, because payloads may compress far better.
+const DECOMPRESSED_BYTES_MIN: usize = 16 << 20;
 /// With `Depth::Head`, one batch in this many is checked in full. Checking all would make the
 /// reader the bottleneck.
 const SAMPLED: u64 = 32;
@@ -28,8 +37,7 @@ pub struct Sink<'a> {
     pub reading: ReadHistory,
     /// Batches since the last sample.
     unsampled: u64,
-    /// The bytes received so far, including the current response.
-    pub bytes: u64,
+    /// The records of this run in the current response, and the size of their batches.
     pub reply_records: u64,
     pub reply_bytes: u64,
     /// The due times of the records in the current response. Open loop only.
@@ -37,6 +45,11 @@ pub struct Sink<'a> {
     pub refused: Option<i16>,
     /// The indices of the cursors that the current response has advanced.
     pub moved: Vec<usize>,
+    /// Whether the current response has any batch, also one that is skipped.
+    pub has_batches: bool,
+    pub aborted: AbortedTransactions,
+    /// The records that a share consumer has acquired.
+    delivered: Vec<RecordRange>,
 }
 
 impl<'a> Sink<'a> {
@@ -52,12 +65,14 @@ impl<'a> Sink<'a> {
             reading: ReadHistory::default(),
             // Vary the phase, so that a second pass samples different batches.
             unsampled: job.shared.now_ns() % SAMPLED,
-            bytes: 0,
             reply_records: 0,
             reply_bytes: 0,
             arrived: Vec::new(),
             refused: None,
             moved: Vec::new(),
+            has_batches: false,
+            aborted: AbortedTransactions::default(),
+            delivered: Vec::new(),
         }
     }
 
@@ -87,75 +102,87 @@ impl<'a> Sink<'a> {
         self.reply_bytes = 0;
         self.arrived.clear();
         self.moved.clear();
+        self.has_batches = false;
     }
 
-    /// Records the latency from due time to `now_ns` for each record of the current response.
-    pub fn latencies(&self, now_ns: u64, tally: &mut Tally<'_>) {
-        tally.latencies_since(&self.arrived, now_ns);
+    /// Counts the current response, whose request was sent at `sent_ns`. In an open loop, each
+    /// record's latency counts from its due time.
+    pub fn count_reply(&self, sent_ns: u64, tally: &mut Tally<'_>) {
+        let now_ns = self.job.shared.now_ns();
+        if tally.reply(now_ns, self.reply_records, self.reply_bytes) && self.reply_records > 0 {
+            if self.job.rate.is_some() {
+                tally.latencies_since(&self.arrived, now_ns);
+            } else if sent_ns < self.job.shared.stopped_ns() {
+                tally.latency(now_ns - sent_ns, self.reply_records);
+            }
+        }
+    }
+
+    /// Returns the range of `count` records from `stamp` on, and checks their partition.
+    fn range(&mut self, partition: u32, stamp: Stamp, count: u64, offset: i64) -> RecordRange {
+        if stamp.stream % self.job.plan.all_partitions() as u32 != partition {
+            self.reading.misplaced(partition, offset, -1);
+        }
+        RecordRange {
+            stream: stamp.stream,
+            first: Writer::unmark(stamp.position),
+            count,
+        }
     }
 
     /// Records `count` consecutive records: a whole batch, unless the broker rewrote it.
     fn note(&mut self, partition: u32, stamp: Stamp, count: u64, offset: i64) {
-        if stamp.stream % self.job.plan.all_partitions() as u32 != partition {
-            self.reading.misplaced(partition, offset, -1);
-        }
-        self.reading.records(RecordRange {
-            stream: stamp.stream,
-            first: stamp.position,
-            count,
-        });
+        let range = self.range(partition, stamp, count, offset);
+        self.reading.records(range);
     }
 
     fn note_offset(&mut self, first: Stamp, count: u64, offset: i64) {
-        let batch = StoredBatch {
-            first: first.position,
-            count,
-            offset,
-        };
-        self.reading.batch_at(first.stream, batch);
+        self.reading
+            .batch_at(first.stream, first.batch(count, offset));
     }
 
-    /// Decompresses a batch and returns each record's stamp, or `None` if invalid. Positions that
+    /// Returns true if this run wrote `stamp`. A batch whose first stamp is so damaged that this is
+    /// false is skipped, and its records are then lost.
+    fn has_written(&self, stamp: Stamp) -> bool {
+        let streams = u64::from(self.job.plan.all_producers()) * self.job.plan.all_partitions();
+        self.job.batches.writer.has_marked(stamp) && u64::from(stamp.stream) < streams
+    }
+
+    fn has_written_any(&self, stamps: &[Option<Stamp>]) -> bool {
+        stamps.iter().flatten().any(|it| self.has_written(*it))
+    }
+
+    /// Returns the first stream of a backlog, whose records have no due time.
+    fn first_untimed_stream(&self) -> u32 {
+        let plan = self.job.plan;
+        self.job
+            .rate
+            .map_or(0, |_| plan.producers * plan.all_partitions() as u32)
+    }
+
+    /// Decodes a batch and returns each record's stamp, or `None` if invalid. Positions that
     /// repeat in a cycle are resolved against the stream's next expected one.
-    fn decompress_stamps(&self, bytes: &[u8]) -> Vec<Option<Stamp>> {
-        let limit = bytes.len().saturating_mul(GROWTH_MAX);
-        let Ok(records) = records(&Bytes::copy_from_slice(bytes), limit) else {
+    fn decode_stamps(&self, batch: &Bytes) -> Vec<Option<Stamp>> {
+        let limit = batch.len().saturating_mul(GROWTH_MAX);
+        let Ok(records) = records(batch, limit.max(DECOMPRESSED_BYTES_MIN)) else {
             return Vec::new();
         };
+        let cycle = self.job.batches.position_cycle();
         let stamp = |record: Record| {
             let mut stamp = Stamp::read_checked(record.value.as_deref()?)?;
-            if let Some(cycle) = self.job.batches.position_cycle() {
-                stamp.position = nearest(self.reading.next(stamp.stream), stamp.position, cycle);
+            if let Some(cycle) = cycle {
+                let found = Writer::unmark(stamp.position);
+                stamp.position += nearest(self.reading.next(stamp.stream), found, cycle);
+                stamp.position -= found;
             }
             Some(stamp)
         };
         records.map(|it| it.ok().and_then(stamp)).collect()
     }
 
-    fn check_compressed(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
-        let stamps = if crc32c(&bytes[CRC_DATA_AT..]) == u32_at(bytes, CRC_AT) {
-            self.decompress_stamps(bytes)
-        } else {
-            Vec::new()
-        };
-        if let Some(Some(first)) = stamps.first() {
-            self.note_offset(*first, count, base);
-        }
-        let missing = count.saturating_sub(stamps.len() as u64);
-        if missing > 0 {
-            self.reading.corrupt(missing, partition, base);
-        }
-        self.note_all(partition, base, stamps.into_iter());
-    }
-
     /// Records all `stamps`, merging consecutive records into ranges.
     fn note_all(&mut self, partition: u32, base: i64, stamps: impl Iterator<Item = Option<Stamp>>) {
-        let plan = self.job.plan;
-        // The streams from this one on are those of a backlog, whose records have no due time.
-        let first_untimed = match self.job.rate {
-            Some(_) => plan.producers * plan.all_partitions() as u32,
-            None => 0,
-        };
+        let first_untimed = self.first_untimed_stream();
         let mut run: Option<(Stamp, u64)> = None;
         for (offset, stamp) in (base..).zip(stamps) {
             let Some(stamp) = stamp else {
@@ -180,13 +207,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Verifies the CRC and every record of an uncompressed batch.
+    /// Verifies every record of an uncompressed batch.
     fn check_whole(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
-        let crc = u32_at(bytes, CRC_AT);
-        if crc32c(&bytes[CRC_DATA_AT..]) != crc {
-            self.reading.corrupt(count, partition, base);
-            return;
-        }
         let mut rest = Some(&bytes[HEAD_BYTES..]);
         let stamps = (0..count).map(|_| {
             let (value, after) = rest.and_then(next_value).unzip();
@@ -219,32 +241,73 @@ impl<'a> Sink<'a> {
         }
         let expected = cursor.next;
         cursor.next = base + i64::from(u32_at(bytes, LAST_DELTA_AT)) + 1;
-        let count = u64::from(u32_at(bytes, COUNT_AT));
-        self.bytes += total as u64;
-        self.reply_bytes += total as u64;
-        self.reply_records += count;
+        self.has_batches = true;
         if base != expected {
             self.reading.misplaced(partition, base, expected);
         }
-        if bytes[CODEC_AT] & CODEC_BITS != 0 && bytes.len() == total {
-            self.check_compressed(partition, base, count, bytes);
-            return;
-        }
-        let first = next_stamp(&bytes[HEAD_BYTES..]).filter(|_| bytes[MAGIC_AT] == 2);
-        let Some(first) = first else {
+        let count = u64::from(u32_at(bytes, COUNT_AT));
+        if bytes[MAGIC_AT] != 2 || bytes.len() == total && !has_valid_crc(bytes) {
             self.reading.corrupt(count, partition, base);
+        } else if bytes[CODEC_AT] & CONTROL_BIT != 0 {
+            self.aborted.on_marker(i64_at(bytes, PRODUCER_AT), base);
+        } else {
+            self.data_batch(partition, total, bytes);
+        }
+    }
+
+    /// Checks the records of a batch, unless another writer's or an aborted transaction has them.
+    fn data_batch(&mut self, partition: u32, total: usize, bytes: &[u8]) {
+        let (base, count) = (i64_at(bytes, 0), u64::from(u32_at(bytes, COUNT_AT)));
+        let decoded =
+            is_compressed(bytes).then(|| self.decode_stamps(&Bytes::copy_from_slice(bytes)));
+        let first = match &decoded {
+            Some(stamps) => stamps.first().copied().flatten(),
+            None => next_stamp(&bytes[HEAD_BYTES..]),
+        };
+        let Some(first) = first.filter(|it| self.has_written(*it)) else {
+            self.reading.foreign += count;
             return;
         };
+        let is_transactional = bytes[CODEC_AT] & TRANSACTIONAL_BIT != 0;
+        if is_transactional && self.aborted.contains(i64_at(bytes, PRODUCER_AT), base) {
+            return self.reading.skip(first.stream, first.batch(count, base));
+        }
+        self.reply_bytes += total as u64;
+        self.reply_records += count;
         self.note_offset(first, count, base);
-        if bytes.len() == total {
-            self.check_whole(partition, base, count, bytes);
-        } else {
-            self.note(partition, first, count, base);
+        match decoded {
+            Some(stamps) => {
+                let missing = count.saturating_sub(stamps.len() as u64);
+                if missing > 0 {
+                    self.reading.corrupt(missing, partition, base);
+                }
+                self.note_all(partition, base, stamps.into_iter());
+            }
+            None if bytes.len() == total => self.check_whole(partition, base, count, bytes),
+            None => self.note(partition, first, count, base),
         }
     }
 }
 
+/// Returns true if the batch that begins with `header` is compressed.
+pub fn is_compressed(header: &[u8]) -> bool {
+    header[CODEC_AT] & CODEC_BITS != 0
+}
+
+fn has_valid_crc(batch: &[u8]) -> bool {
+    crc32c(&batch[CRC_DATA_AT..]) == u32_at(batch, CRC_AT)
+}
+
 impl Stamp {
+    /// Returns the batch of `count` records at `offset` that begins with this one.
+    fn batch(self, count: u64, offset: i64) -> StoredBatch {
+        StoredBatch {
+            first: Writer::unmark(self.position),
+            count,
+            offset,
+        }
+    }
+
     fn is_followed(self, count: u64, next: Self) -> bool {
         self.stream == next.stream && self.position + count == next.position
     }

@@ -4,12 +4,52 @@
 //! due time (4), all big-endian; filler follows. A stream is one producer's records for one
 //! partition: `producer * partitions + partition`.
 //!
+//! The upper 20 bits of the position are the run's `Writer`.
+//!
 //! The checksum is the filler's CRC-32C, which is computed once per run, combined with a hash of
 //! the other fields. So stamping a record does not read its filler.
+
+use std::fmt;
+
+use uuid::Uuid;
 
 use thalweg_base::crc::crc32c;
 
 pub const STAMP_BYTES: usize = 20;
+
+const POSITION_BITS: u32 = 44;
+
+/// A random number that tells the records of a run from those of other writers. It does not come
+/// from the seed, which two generators may share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Writer(u64);
+
+impl Writer {
+    pub fn random() -> Self {
+        // Release 0.5.0 writes 0, which is also common in other producers' values.
+        Self((Uuid::new_v4().as_u64_pair().0 >> POSITION_BITS).max(1))
+    }
+
+    /// Returns the `Stamp::position` of this writer's record at `position`.
+    pub fn mark(self, position: u64) -> u64 {
+        (self.0 << POSITION_BITS) | position
+    }
+
+    pub fn has_marked(self, stamp: Stamp) -> bool {
+        stamp.position >> POSITION_BITS == self.0
+    }
+
+    /// Reverses `mark`.
+    pub fn unmark(position: u64) -> u64 {
+        position & ((1 << POSITION_BITS) - 1)
+    }
+}
+
+impl fmt::Display for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:05x}", self.0)
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {

@@ -1,12 +1,15 @@
 //! After a produce run: reads everything back and compares it with what was acknowledged.
 
 use std::thread;
+use std::time::Duration;
 
 use super::LoadError;
 use super::consumer::{Assignment, ConsumerResult, PartitionCursor, consume};
 use super::follow::{ends, offsets, with_current_leaders};
+use super::interrupt::wait_until;
 use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Phase, Shared, Side};
+use super::observer::Observer;
 use super::responses::Depth;
 use super::sender::Job;
 use thalweg_client::EARLIEST;
@@ -14,6 +17,16 @@ use thalweg_wire::ErrorCode;
 
 /// Maximum verification attempts while retention is deleting records.
 const ATTEMPTS_MAX: u32 = 10;
+/// The time from an interruption after which reading is given up.
+const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The result of a complete read.
+pub struct Verified {
+    pub verdict: Verdict,
+    pub side: Side,
+    /// The number of records of other writers.
+    pub foreign: u64,
+}
 
 /// The number of consumers, their fetches in flight on each connection, and what they check.
 #[derive(Clone, Copy)]
@@ -41,7 +54,8 @@ pub fn verify(
     ledger: &mut Ledger,
     cursors: &[PartitionCursor],
     readers: Readers,
-) -> Result<(Verdict, Side), LoadError> {
+    observer: &mut dyn Observer,
+) -> Result<Verified, LoadError> {
     let mut attempts = 1;
     loop {
         let checked = with_current_leaders(job.plan, job.route, |route| {
@@ -55,7 +69,7 @@ pub fn verify(
                 cursor.next = (cursor.next).max(ledger.log_starts.get(at).map_or(0, |it| *it));
                 cursor.end = ends[at];
             }
-            read(&Job { route, ..*job }, ledger, &cursors, readers)
+            read(&Job { route, ..*job }, ledger, &cursors, readers, observer)
         });
         ledger.log_starts.clear();
         let is_gone = matches!(
@@ -74,8 +88,9 @@ fn read(
     ledger: &Ledger,
     cursors: &[PartitionCursor],
     readers: Readers,
-) -> Result<(Verdict, Side), LoadError> {
-    let shared = Shared::new();
+    observer: &mut dyn Observer,
+) -> Result<Verified, LoadError> {
+    let (of_run, shared) = (job.shared, Shared::new());
     shared.enter(Phase::Measure);
     let job = &Job {
         shared: &shared,
@@ -83,7 +98,12 @@ fn read(
         quota: None,
         ..*job
     };
-    let ends: Vec<ConsumerResult> = thread::scope(|scope| {
+    // Before the measurement, an interrupted run has nothing to report.
+    let grace = match of_run.phase() {
+        Phase::Stop => INTERRUPTED_TIMEOUT,
+        _ => Duration::ZERO,
+    };
+    let ends = thread::scope(|scope| {
         let start = |share| {
             let assignment = Assignment {
                 depth: readers.depth,
@@ -95,8 +115,15 @@ fn read(
         };
         let shares = Assignment::distribute(job.route, cursors, readers.count);
         let readers = Vec::from_iter(shares.into_iter().map(start));
-        readers.into_iter().map(ConsumerResult::join).collect()
-    });
+        let is_done = || readers.iter().all(|it| it.is_finished());
+        if !wait_until(of_run, observer, grace, is_done) {
+            shared.enter(Phase::Stop);
+            return Err(LoadError::Interrupted);
+        }
+        Ok(Vec::from_iter(
+            readers.into_iter().map(ConsumerResult::join),
+        ))
+    })?;
     let mut reading = ReadHistory::default();
     let mut side = Side::default();
     for end in ends {
@@ -106,5 +133,9 @@ fn read(
         reading.absorb(end.reading);
         side.absorb(&end.side);
     }
-    Ok((reading.verify(ledger, true), side))
+    Ok(Verified {
+        foreign: reading.foreign,
+        verdict: reading.verify(ledger, true),
+        side,
+    })
 }

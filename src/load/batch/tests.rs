@@ -4,6 +4,7 @@ use super::*;
 use crate::RecordSizes;
 use crate::batch_pool::BatchPool;
 use crate::encoding::Encoding;
+use crate::stamp::Writer;
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::{BatchHeader, check_produced, records};
 use thalweg_wire::partitioner::partition_of;
@@ -28,7 +29,7 @@ fn encode(pool: &BatchPool<'_>, first: u64, count: u32) -> Bytes {
     let mut out = Vec::new();
     let mut encoder = pool.encoder(Some(ProducerId { id: 7, epoch: 1 }));
     let size = encoder.push(&mut out, Encoding::Plain, batch);
-    assert_eq!(out.len(), 4 + size as usize);
+    assert_eq!(out.len(), 4 + size.wire as usize);
     Bytes::from(out).slice(4..)
 }
 
@@ -45,7 +46,7 @@ fn a_batch_of_any_length_is_valid_and_has_stamps_and_the_keys_of_its_partition()
             ..plan(&[(20, 3), (63, 3), (64, 3), (1_000, 1)])
         };
         let spread = keys.spread(plan.partitions);
-        let pool = BatchPool::new(&plan, spread.as_ref(), 100);
+        let pool = BatchPool::new(&plan, spread.as_ref(), 100, Writer::random());
         for count in 1..=pool.records {
             let first = u64::from(count) << 30;
 
@@ -57,7 +58,7 @@ fn a_batch_of_any_length_is_valid_and_has_stamps_and_the_keys_of_its_partition()
             for (index, record) in (0..).zip(found) {
                 let expected = Stamp {
                     stream: 8,
-                    position: first + u64::from(index),
+                    position: pool.writer.mark(first + u64::from(index)),
                     due_us: index,
                 };
                 assert_eq!(Stamp::read_checked(&record.value.unwrap()), Some(expected));
@@ -71,7 +72,7 @@ fn a_batch_of_any_length_is_valid_and_has_stamps_and_the_keys_of_its_partition()
 #[test]
 fn batches_of_one_record_have_sizes_by_their_weights() {
     let plan = plan(&[(100, 9), (1_000, 1)]);
-    let pool = BatchPool::new(&plan, None, u32::MAX);
+    let pool = BatchPool::new(&plan, None, u32::MAX, Writer::random());
 
     let long = (0..2_000).filter(|it| encode(&pool, *it, 1).len() > 1_000);
 
@@ -81,7 +82,7 @@ fn batches_of_one_record_have_sizes_by_their_weights() {
 #[test]
 fn idempotent_sequence_numbers_count_records_and_wrap() {
     let plan = plan(&[(100, 1)]);
-    let pool = BatchPool::new(&plan, None, 9);
+    let pool = BatchPool::new(&plan, None, 9, Writer::random());
 
     for (first, sequence) in [(0, 0), (27, 27), ((1 << 31) + 4, 4)] {
         let header = BatchHeader::parse(&encode(&pool, first, 9)).unwrap();
@@ -95,9 +96,9 @@ fn a_batch_is_filled_up_to_its_limits_and_has_at_least_one_record() {
     let small = plan(&[(100, 1)]);
     let large = plan(&[(100_000, 1)]);
 
-    let full = BatchPool::new(&small, None, u32::MAX);
+    let full = BatchPool::new(&small, None, u32::MAX, Writer::random());
 
     assert!((65_536 - 110..=65_536).contains(&full.batch_bytes));
-    assert_eq!(BatchPool::new(&small, None, 3).records, 3);
-    assert_eq!(BatchPool::new(&large, None, 3).records, 1);
+    assert_eq!(BatchPool::new(&small, None, 3, Writer::random()).records, 3);
+    assert_eq!(BatchPool::new(&large, None, 3, Writer::random()).records, 1);
 }

@@ -3,12 +3,45 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use super::{ReadHistory, StreamHistory};
+use super::{ReadHistory, RecordRange, StreamHistory};
 
 /// Disjoint ranges of record positions, ascending.
 type Ranges = Vec<Range<u64>>;
 
+/// The records that the members of a share group have got, in any order.
+#[derive(Default)]
+pub struct Deliveries {
+    streams: HashMap<u32, Ranges>,
+    pub distinct: u64,
+    pub repeated: u64,
+}
+
+impl Deliveries {
+    pub fn add(&mut self, delivered: RecordRange) {
+        let ranges = self.streams.entry(delivered.stream).or_default();
+        let range = delivered.first..delivered.first + delivered.count;
+        let mut repeated = 0;
+        match ranges.last_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ => repeated = add(ranges, vec![range]),
+        }
+        self.repeated += repeated;
+        self.distinct += delivered.count - repeated;
+    }
+}
+
 impl ReadHistory {
+    /// Adds the records of a share group. Unless it `is_complete`, any that it lacks may be yet to
+    /// come, so they are no gaps.
+    pub fn add_deliveries(&mut self, deliveries: Deliveries, is_complete: bool) {
+        self.verdict.read += deliveries.distinct + deliveries.repeated;
+        for (stream, ranges) in deliveries.streams {
+            let mut history = StreamHistory::that_covers(&ranges);
+            history.gaps.retain(|_| is_complete);
+            self.streams.insert(stream, history);
+        }
+    }
+
     /// Merges the members' histories, each tagged with its generation. Also returns the number of
     /// records reread after a rebalance, which is allowed for uncommitted records. Records read by
     /// two members in one generation count as duplicated.
@@ -17,10 +50,8 @@ impl ReadHistory {
         let mut whole = ReadHistory::default();
         let mut generations: BTreeMap<i32, HashMap<u32, Ranges>> = BTreeMap::new();
         for (generation, part) in parts {
-            whole.verdict.absorb(part.verdict);
-            whole.add_offsets(part.offsets);
             let streams = generations.entry(generation).or_default();
-            for (stream, reading) in part.streams {
+            for (stream, reading) in whole.absorb_batches(part) {
                 let twice = add(streams.entry(stream).or_default(), reading.covered());
                 whole.verdict.duplicated += twice;
                 if twice > 0 {
@@ -89,7 +120,7 @@ fn add(ranges: &mut Ranges, more: Ranges) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Ledger, RecordRange};
+    use super::super::Ledger;
     use super::*;
 
     const STREAM: u32 = 3;

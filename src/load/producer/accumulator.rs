@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use crate::payloads::LineOrder;
 use crate::route::{GlobalPartition, Partitioner};
 use crate::stamp::wrapped_us;
 use thalweg_base::random::Random;
@@ -29,6 +30,8 @@ pub struct Limits {
 pub struct Batch {
     pub partition: GlobalPartition,
     pub count: u32,
+    /// The records at which the batch is full.
+    pub capacity: u32,
     /// The due time of each record. Empty in a closed loop.
     pub due_us: Vec<u32>,
     /// The position of the first record in its stream, once the batch was sent.
@@ -46,6 +49,8 @@ struct Partition {
     leader: Option<usize>,
     /// The number of records that have got a position.
     sent: u64,
+    /// The same, with the records of the batches that were never sent.
+    appended: u64,
 }
 
 #[derive(Clone, Default)]
@@ -59,6 +64,8 @@ struct Leader {
 pub struct Accumulator<'a> {
     limits: Limits,
     partitioner: &'a Partitioner,
+    /// The payloads, which decide the capacity of each batch, and the stream of partition 0.
+    lines: Option<(LineOrder<'a>, u32)>,
     random: Random,
     partitions: Vec<Partition>,
     leaders: Vec<Leader>,
@@ -76,6 +83,7 @@ impl<'a> Accumulator<'a> {
         Self {
             limits,
             partitioner,
+            lines: None,
             random: Random::with_seed(seed),
             partitions: vec![Partition::default(); last as usize + 1],
             leaders: Vec::new(),
@@ -83,6 +91,26 @@ impl<'a> Accumulator<'a> {
             turn,
             turn_records: 0,
         }
+    }
+
+    /// Fills batches by the lengths of `lines`, for the producer whose first stream is given.
+    pub fn with_lines(self, lines: Option<LineOrder<'a>>, first_stream: u32) -> Self {
+        Self {
+            lines: lines.map(|it| (it, first_stream)),
+            ..self
+        }
+    }
+
+    /// Returns true if a batch that was sent must be sent again.
+    pub fn has_retries(&self) -> bool {
+        let mut oldest = self.partitions.iter().filter_map(|it| it.batches.front());
+        oldest.any(|it| it.sent_ns.is_some())
+    }
+
+    /// Returns the partitions of `leader` that have a batch, in the order in which requests take
+    /// them.
+    pub fn waiting(&self, leader: usize) -> impl Iterator<Item = GlobalPartition> {
+        self.leaders[leader].waiting.iter().map(|it| it.1)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -127,21 +155,23 @@ impl<'a> Accumulator<'a> {
 
     /// Appends a record of an open loop.
     pub fn append(&mut self, due_ns: u64) {
-        let limits = self.limits;
+        let (limits, lines) = (self.limits, self.lines);
         let partition = self.next_partition();
         self.buffered += 1;
         self.update(partition, |it| {
-            if it.open_records(limits) == 0 {
+            if it.open_batch().is_none() {
                 it.batches.push_back(Batch {
                     partition,
+                    capacity: capacity(limits, lines, partition, it.appended),
                     ready_ns: (!limits.is_fixed).then(|| due_ns.saturating_add(limits.linger_ns)),
                     ..Batch::default()
                 });
             }
+            it.appended += 1;
             let batch = it.batches.back_mut().expect("a batch is open");
             batch.due_us.push(wrapped_us(due_ns));
             batch.count += 1;
-            if batch.count == limits.batch_records {
+            if batch.count == batch.capacity {
                 batch.ready_ns = Some(batch.ready_ns.map_or(due_ns, |ns| ns.min(due_ns)));
             }
         });
@@ -155,10 +185,13 @@ impl<'a> Accumulator<'a> {
         if (self.partitions[partition as usize].leader).is_some_and(is_unused) {
             return 0;
         }
-        let count = self.limits.batch_records;
+        let first = self.partitions[partition as usize].appended;
+        let count = capacity(self.limits, self.lines, partition, first);
+        self.partitions[partition as usize].appended += u64::from(count);
         let batch = Batch {
             partition,
             count,
+            capacity: count,
             ready_ns: Some(now_ns),
             ..Batch::default()
         };
@@ -173,7 +206,12 @@ impl<'a> Accumulator<'a> {
             // The keys to come are unknown, so a full batch may be noticed this much later.
             return self.limits.batch_records.div_ceil(4);
         }
-        self.limits.batch_records - self.sticky_partition().open_records(self.limits)
+        let (index, partition) = (self.partitioner.at_turn(self.turn), self.sticky_partition());
+        match partition.open_batch() {
+            Some(batch) => batch.capacity - batch.count,
+            None if self.limits.is_fixed => self.limits.batch_records,
+            None => capacity(self.limits, self.lines, index, partition.appended),
+        }
     }
 
     /// Returns the time from which a request to `leader` may go, if it has any batch.
@@ -226,6 +264,7 @@ impl<'a> Accumulator<'a> {
             self.update(*partition, |it| {
                 let sent = it.batches.partition_point(|it| it.sent_ns.is_some());
                 unsent.extend(it.batches.drain(sent..));
+                it.appended = it.sent;
             });
         }
         self.buffered -= unsent.iter().map(|it| u64::from(it.count)).sum::<u64>();
@@ -252,7 +291,7 @@ impl<'a> Accumulator<'a> {
             return self.partitioner.of_random_key(&mut self.random);
         }
         if self.turn_records >= self.limits.batch_records
-            && self.sticky_partition().open_records(self.limits) == 0
+            && self.sticky_partition().open_batch().is_none()
         {
             self.turn += 1;
             self.turn_records = 0;
@@ -279,19 +318,28 @@ impl<'a> Accumulator<'a> {
     }
 }
 
+/// Returns the records of a full batch that begins at position `first` of `partition`.
+fn capacity(
+    limits: Limits,
+    lines: Option<(LineOrder<'_>, u32)>,
+    partition: GlobalPartition,
+    first: u64,
+) -> u32 {
+    lines.map_or(limits.batch_records, |(lines, first_stream)| {
+        lines.batch_records(first_stream + partition, first)
+    })
+}
+
 impl Partition {
     /// Returns the leader, and the time at which the first batch is ready.
     fn entry(&self) -> Option<(usize, u64)> {
         Some((self.leader?, self.batches.front()?.ready_ns?))
     }
 
-    /// Returns the records of the batch that can still grow, or 0 if there is none.
-    fn open_records(&self, limits: Limits) -> u32 {
-        let can_grow = |it: &&Batch| it.sent_ns.is_none() && it.count < limits.batch_records;
-        self.batches
-            .back()
-            .filter(can_grow)
-            .map_or(0, |it| it.count)
+    /// Returns the batch that can still grow, if there is one.
+    fn open_batch(&self) -> Option<&Batch> {
+        let can_grow = |it: &&Batch| it.sent_ns.is_none() && it.count < it.capacity;
+        self.batches.back().filter(can_grow)
     }
 
     fn take(&mut self, now_ns: u64) -> Batch {

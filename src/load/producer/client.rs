@@ -1,6 +1,7 @@
 //! One producer: moves due records to its accumulator, and ready batches to their leaders.
 
 mod failover;
+mod transactional;
 
 use mio::{Registry, Token};
 
@@ -9,12 +10,15 @@ use super::connection::Connection;
 use super::results::Recorder;
 use super::schedule::Schedule;
 use crate::batch_pool::BatchEncoder;
+use crate::burst::Bursts;
 use crate::follow::IN_FLIGHT_MAX;
 use crate::measure::Phase;
 use crate::plan::REQUEST_BYTES_MAX;
+use crate::route::Numbering;
 use crate::sender::{Job, producer_id};
 use crate::{Batching, LoadError, Workload};
 use failover::LeaderSearch;
+use transactional::Transactional;
 
 /// The default `buffer.memory` of Kafka's producer. Records that do not fit stay due.
 const BUFFER_BYTES: u64 = 32 << 20;
@@ -33,6 +37,7 @@ pub struct Producer<'a> {
     /// Every broker that has led one of the partitions, by its index in the accumulator.
     leaders: Vec<Leader<'a>>,
     searches: Vec<LeaderSearch>,
+    transactional: Option<Transactional>,
     /// The due times of an open loop. `None` also while no records are due.
     schedule: Option<Schedule>,
     /// How many more records may enter the accumulator in this phase.
@@ -58,13 +63,21 @@ impl<'a> Producer<'a> {
     ) -> Result<Self, LoadError> {
         let turn = job.partitioner.first_turn(number, job.plan.producers);
         let seed = job.plan.seed ^ (u64::from(number) << 32);
+        let transactional = Transactional::start(job, number)?;
+        let id = match &transactional {
+            Some(it) => Some(it.coordinator.producer),
+            None => producer_id(job)?,
+        };
+        let accumulator = Accumulator::new(limits(job), job.partitioner, turn, seed);
+        let first_stream = Numbering::of(job.plan).stream(number, 0);
         let mut producer = Self {
             job: *job,
             number,
             registry,
             first_token,
-            accumulator: Accumulator::new(limits(job), job.partitioner, turn, seed),
-            encoder: job.batches.encoder(producer_id(job)?),
+            accumulator: accumulator.with_lines(job.batches.lines, first_stream),
+            encoder: job.batches.encoder(id),
+            transactional,
             leaders: Vec::new(),
             searches: Vec::new(),
             schedule: None,
@@ -78,7 +91,10 @@ impl<'a> Producer<'a> {
     /// Returns true if nothing is left to send or in flight in this phase.
     pub fn is_idle(&self) -> bool {
         let mut connections = self.leaders.iter().flat_map(|it| &it.connection);
-        self.allowance == 0 && self.accumulator.is_empty() && connections.all(Connection::is_idle)
+        self.allowance == 0
+            && self.accumulator.is_empty()
+            && connections.all(Connection::is_idle)
+            && self.transactional.iter().all(|it| it.transaction.is_idle())
     }
 
     /// Allows one more request, for a run that sends one at a time.
@@ -111,8 +127,23 @@ impl<'a> Producer<'a> {
                 Batching::Java | Batching::Librdkafka => 0,
             };
             self.allowance = quota.map_or(u64::MAX, |it| it + u64::from(rest));
-            let start = |rate| Schedule::new(rate, self.number, self.job.plan.producers, now_ns);
+            let start = |rate| self.start_schedule(rate, phase, now_ns);
             self.schedule = self.schedule.or(self.job.rate.map(start));
+        }
+    }
+
+    fn start_schedule(&self, rate: u64, phase: Phase, now_ns: u64) -> Schedule {
+        let (plan, number) = (self.job.plan, self.number);
+        match (Bursts::of(plan), self.job.shared.bursts()) {
+            (_, Some((bursts, start_ns))) if phase == Phase::Measure => Schedule::of_bursts(
+                bursts,
+                bursts.count(plan.length),
+                number,
+                plan.producers,
+                start_ns,
+            ),
+            (Some(bursts), _) => Schedule::of_bursts(bursts, None, number, plan.producers, now_ns),
+            (None, _) => Schedule::new(rate, number, plan.producers, now_ns),
         }
     }
 
@@ -136,12 +167,20 @@ impl<'a> Producer<'a> {
         self.finish_searches(recorder)?;
         let now_ns = self.job.shared.now_ns();
         self.append_due(now_ns);
+        self.advance_transaction(now_ns, recorder)?;
         for leader in 0..self.leaders.len() {
             if let Err(error) = self.send(leader, now_ns, recorder) {
                 self.on_error(leader, error, recorder)?;
             }
         }
-        self.wake_ns = self.next_send_ns().min(self.next_check_ns(now_ns));
+        let send_ns = if self.is_paused(now_ns) {
+            u64::MAX
+        } else {
+            self.next_send_ns()
+        };
+        self.wake_ns = send_ns
+            .min(self.next_check_ns(now_ns))
+            .min(self.next_step_ns(now_ns));
         Ok(())
     }
 
@@ -173,13 +212,13 @@ impl<'a> Producer<'a> {
         now_ns: u64,
         recorder: &mut Recorder<'_>,
     ) -> Result<(), LoadError> {
-        while self.leaders[leader].has_capacity() {
+        while self.leaders[leader].has_capacity() && !self.is_paused(now_ns) {
             while self.can_fill(leader) {
                 let is_unused = |it: usize| self.leaders[it].window == 0;
                 let added = self.accumulator.append_full(now_ns, is_unused);
                 self.allowance = self.allowance.saturating_sub(added);
             }
-            if self.ready_ns(leader).is_none_or(|it| it > now_ns) {
+            if self.ready_ns(leader).is_none_or(|it| it > now_ns) || !self.admit(leader, now_ns)? {
                 break;
             }
             let sent_ns = self.job.shared.now_ns();
@@ -194,6 +233,8 @@ impl<'a> Producer<'a> {
                     Batching::Java | Batching::Librdkafka => ready.min(),
                 };
                 let since_ns = ready_ns.unwrap_or(0).max(connection.progress_ns());
+                let since_ns =
+                    since_ns.max(self.transactional.as_ref().map_or(0, |it| it.resumed_ns));
                 recorder.tally.slip(sent_ns.saturating_sub(since_ns));
             }
             connection.push(batches, &mut self.encoder, sent_ns)?;

@@ -10,7 +10,7 @@ use mio::{Interest, Registry, Token};
 use super::accumulator::Batch;
 use super::results::Recorder;
 use crate::LoadError;
-use crate::batch_pool::{BatchContent, BatchEncoder};
+use crate::batch_pool::{BatchContent, BatchEncoder, BatchSizes};
 use crate::error::is_retriable_code;
 use crate::follow::response_timeout;
 use crate::frame::{CORRELATION_AT, push_produce_head, set_length};
@@ -27,13 +27,14 @@ const WRITE_BYTES: usize = 128 << 10;
 pub struct Connection<'a> {
     job: Job<'a>,
     producer: u32,
+    transactional_id: Option<String>,
     stream: Stream,
     reader: Reader,
     /// Encoded requests, of which the socket has taken the first `written` bytes.
     out: Vec<u8>,
     written: usize,
-    /// The batches of each request without a response, with their sizes on the wire.
-    in_flight: VecDeque<Vec<(Batch, u32)>>,
+    /// The batches of each request without a response, with their sizes.
+    in_flight: VecDeque<Vec<(Batch, BatchSizes)>>,
     /// The correlation id of the oldest request in flight.
     response_id: i32,
     /// The time of the last response, or of a later request that ended an idle period.
@@ -50,6 +51,7 @@ impl<'a> Connection<'a> {
         Ok(Self {
             job: *job,
             producer,
+            transactional_id: job.plan.transaction.map(|_| job.transactional_id(producer)),
             stream,
             reader,
             out: Vec::new(),
@@ -92,7 +94,7 @@ impl<'a> Connection<'a> {
         now_ns: u64,
     ) -> Result<(), LoadError> {
         let was_idle = self.is_idle();
-        let mut request = Vec::from_iter(batches.into_iter().map(|it| (it, 0)));
+        let mut request = Vec::from_iter(batches.into_iter().map(|it| (it, BatchSizes::default())));
         self.encode(&mut request, encoder);
         self.in_flight.push_back(request);
         if was_idle {
@@ -103,15 +105,16 @@ impl<'a> Connection<'a> {
     }
 
     /// Appends the request to `out`, and fills in the sizes of its batches.
-    fn encode(&mut self, request: &mut [(Batch, u32)], encoder: &mut BatchEncoder<'_>) {
+    fn encode(&mut self, request: &mut [(Batch, BatchSizes)], encoder: &mut BatchEncoder<'_>) {
         let Job { plan, encoding, .. } = self.job;
         let numbering = Numbering::of(plan);
-        let topic_of = |it: &(Batch, u32)| numbering.topic_of(it.0.partition);
-        let same_topic = |one: &(Batch, u32), next: &(Batch, u32)| topic_of(one) == topic_of(next);
+        let topic_of = |it: &(Batch, BatchSizes)| numbering.topic_of(it.0.partition);
+        let same_topic =
+            |one: &(Batch, BatchSizes), next: &(Batch, BatchSizes)| topic_of(one) == topic_of(next);
         let from = self.out.len();
         let out = &mut self.out;
         out.extend_from_slice(&[0; 4]);
-        push_produce_head(out, encoding, plan.acks);
+        push_produce_head(out, encoding, plan.acks, self.transactional_id.as_deref());
         encoding.push_count(out, request.chunk_by(same_topic).count() as u32);
         for topic in request.chunk_by_mut(same_topic) {
             encoding.push_text(out, &plan.topic_name(topic_of(&topic[0])));

@@ -6,13 +6,16 @@
 //!
 //! `schedule` says when records are due, and `accumulator` decides on batches and requests; neither
 //! does I/O. `connection` exchanges them with one leader. `client` is one producer with all of its
-//! connections, and `worker` runs many producers on one thread.
+//! connections, and `worker` runs many producers on one thread. `transaction` decides on the
+//! requests that `txn_coordinator` sends.
 
 mod accumulator;
 mod client;
 mod connection;
 mod results;
 mod schedule;
+mod transaction;
+mod txn_coordinator;
 mod worker;
 
 pub use results::{ProducerResult, Totals};

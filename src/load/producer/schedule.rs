@@ -1,5 +1,17 @@
 //! The due times of one producer's records in an open loop.
 
+use crate::burst::Bursts;
+
+/// A producer's share of the bursts. Producers take their records in turn.
+#[derive(Clone, Copy, Debug)]
+struct BurstShare {
+    bursts: Bursts,
+    producer: u64,
+    producers: u64,
+    /// The first record, among those of all producers, that is never due.
+    end: u64,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// The due time of record 0.
@@ -7,6 +19,8 @@ pub struct Schedule {
     interval_ns: f64,
     /// The number of the next record.
     next: u64,
+    /// With bursts, `interval_ns` is unused.
+    burst: Option<BurstShare>,
 }
 
 impl Schedule {
@@ -18,12 +32,41 @@ impl Schedule {
             start_ns: now_ns + (record_ns * f64::from(producer)) as u64,
             interval_ns: record_ns * f64::from(producers),
             next: 0,
+            burst: None,
+        }
+    }
+
+    /// Starts the schedule of one of `producers`, for `count` bursts or without an end.
+    pub fn of_bursts(
+        bursts: Bursts,
+        count: Option<u64>,
+        producer: u32,
+        producers: u32,
+        start_ns: u64,
+    ) -> Self {
+        let share = BurstShare {
+            bursts,
+            producer: producer.into(),
+            producers: producers.into(),
+            end: count.map_or(u64::MAX, |it| bursts.first_record(it)),
+        };
+        Self {
+            start_ns,
+            interval_ns: 0.0,
+            next: 0,
+            burst: Some(share),
         }
     }
 
     /// Returns the due time of the record that is `ahead` records after the next one.
     pub fn due_ns(&self, ahead: u64) -> u64 {
-        self.start_ns + (self.interval_ns * (self.next + ahead) as f64) as u64
+        let Some(share) = self.burst else {
+            return self.start_ns + (self.interval_ns * (self.next + ahead) as f64) as u64;
+        };
+        match (self.next + ahead) * share.producers + share.producer {
+            record if record < share.end => self.start_ns + share.bursts.due_ns(record),
+            _ => u64::MAX,
+        }
     }
 
     /// Takes the next record if it is due, and returns its due time.
@@ -38,11 +81,23 @@ impl Schedule {
     pub fn waits(mut self, now_ns: u64, mut limit: u64) -> impl Iterator<Item = (u64, u64)> {
         std::iter::from_fn(move || {
             let waited_ns = now_ns.checked_sub(self.due_ns(0))?;
-            let count = limit.min(1 + (waited_ns as f64 / 128.0 / self.interval_ns) as u64);
+            let count = limit.min(self.due_within(waited_ns / 128));
             self.next += count;
             limit -= count;
             (count > 0).then_some((waited_ns, count))
         })
+    }
+
+    /// Counts the next record and those that are due within `ns` of it; in bursts, at least half.
+    fn due_within(&self, ns: u64) -> u64 {
+        if self.burst.is_none() {
+            return 1 + (ns as f64 / self.interval_ns) as u64;
+        }
+        let mut count = 1;
+        while self.due_ns(2 * count - 1) <= self.due_ns(0) + ns {
+            count *= 2;
+        }
+        count
     }
 }
 

@@ -106,6 +106,7 @@ impl Worker<'_> {
     fn advance(&mut self) -> Result<(), LoadError> {
         self.follow_phase();
         let now_ns = self.job.shared.now_ns();
+        self.recorder.tally.publish_due(now_ns);
         let mut due = self.producers.iter_mut().filter(|it| it.wake_ns <= now_ns);
         due.try_for_each(|it| it.advance(&mut self.recorder))
     }

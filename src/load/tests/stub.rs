@@ -9,14 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::stub_assigned::AssignedGroups;
 use super::stub_groups::{Groups, not_coordinator};
-use crate::batch::{
-    COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LENGTH_AT, PRODUCER_AT, SEQUENCE_AT,
-};
-use thalweg_base::crc::crc32c;
+use super::stub_log::Partition;
+use super::stub_transactions;
 use thalweg_wire::StrBytes;
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
+use thalweg_wire::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg_wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -79,6 +81,16 @@ pub enum Fault {
     EmptyFetches(u64),
     /// After this number of fetches, flips a bit in the last record of every batch.
     SpoilFetches(u64),
+    /// Commits the transactions that producers abort.
+    CommitAborted,
+    /// Aborts the transaction of this EndTxn, although it is to be committed.
+    AbortCommitted(u64),
+    /// Never delivers this offset of each partition to a share group.
+    ShareMisses(i64),
+    /// Delivers the batch at offset 0 of each partition twice to a share group.
+    ShareRedelivers,
+    /// Advertises neither KIP-848 nor share groups.
+    OnlyClassicGroups,
     /// Advertises Produce and Fetch only up to these versions, and disconnects on newer ones.
     Older {
         produce: i16,
@@ -92,12 +104,21 @@ pub struct Stub {
 }
 
 /// The state shared by all brokers of a stub.
-struct World {
-    fault: Fault,
+pub struct World {
+    pub fault: Fault,
     batches: u64,
     /// The number of partition fetches that returned records.
     fetched: u64,
-    partitions: HashMap<(TopicName, i32), Partition>,
+    pub partitions: HashMap<(TopicName, i32), Partition>,
+    /// The configs with which each topic was created.
+    configs: HashMap<TopicName, Vec<DescribeConfigsResourceResult>>,
+    pub assigned: AssignedGroups,
+    /// The number of producer ids given out.
+    producers: i64,
+    /// The number of EndTxn requests.
+    pub ended: u64,
+    /// The groups of all DeleteGroups requests.
+    deleted_groups: Vec<String>,
     /// The brokers' ports. Partition p is led by broker `p % ports.len()`.
     ports: Vec<u16>,
     /// The thread that must close its connection instead of sending its next response.
@@ -117,22 +138,6 @@ struct World {
 /// The index of a stub broker in `World::ports`.
 #[derive(Clone, Copy)]
 struct BrokerIndex(usize);
-
-#[derive(Default)]
-struct Partition {
-    replicas: i16,
-    end: i64,
-    /// The sequence that an idempotent producer's next batch must have.
-    sequence: u32,
-    log: Vec<Batch>,
-    held_back: Option<Vec<u8>>,
-}
-
-struct Batch {
-    base: i64,
-    records: i64,
-    bytes: Vec<u8>,
-}
 
 impl Stub {
     /// Starts one broker on a free port. It serves until the test process exits.
@@ -154,6 +159,11 @@ impl Stub {
             batches: 0,
             fetched: 0,
             partitions: HashMap::new(),
+            configs: HashMap::new(),
+            assigned: AssignedGroups::default(),
+            producers: 0,
+            ended: 0,
+            deleted_groups: Vec::new(),
             ports: addresses.iter().map(SocketAddr::port).collect(),
             hangs_up: None,
             connections: 0,
@@ -197,6 +207,29 @@ impl Stub {
     /// Returns the number of DeleteTopics requests so far.
     pub fn deletions(&self) -> usize {
         self.world.lock().unwrap().deletions
+    }
+
+    pub fn deleted_groups(&self) -> Vec<String> {
+        self.world.lock().unwrap().deleted_groups.clone()
+    }
+
+    /// Returns the batches of a partition of the topic `t`.
+    pub fn log(&self, partition: i32) -> Vec<Bytes> {
+        let key = (TopicName(StrBytes::from_static_str("t")), partition);
+        let world = self.world.lock().unwrap();
+        Vec::from_iter(
+            world.partitions[&key]
+                .log
+                .iter()
+                .map(|it| it.bytes.clone().into()),
+        )
+    }
+
+    /// Appends another producer's batch to each partition.
+    pub fn append_to_all(&self, batch: &[u8]) {
+        for partition in self.world.lock().unwrap().partitions.values_mut() {
+            partition.append(batch.to_vec(), false, 0, Fault::None);
+        }
     }
 
     /// Returns the total number of partitions of all existing topics.
@@ -261,10 +294,12 @@ fn response(
         Request::Produce(it) => reply::encode(to, &produce(&it, broker_id, &mut locked())),
         Request::Fetch(it) => reply::encode(to, &fetch(&it, broker_id, world)),
         Request::DeleteTopics(it) => reply::encode(to, &delete(it, &mut locked())),
-        Request::DescribeConfigs(_) => reply::encode(to, &DescribeConfigsResponse::default()),
+        Request::DescribeConfigs(it) => reply::encode(to, &configs(&it, &locked())),
         Request::InitProducerId(_) => {
-            let given = InitProducerIdResponse::default().with_producer_id(7.into());
-            let code = locked().loading_error(ApiKey::InitProducerId);
+            let mut world = locked();
+            world.producers += 1;
+            let given = InitProducerIdResponse::default().with_producer_id(world.producers.into());
+            let code = world.loading_error(ApiKey::InitProducerId);
             reply::encode(to, &given.with_producer_epoch(0).with_error_code(code))
         }
         Request::FindCoordinator(_) => {
@@ -276,14 +311,19 @@ fn response(
             let found = FindCoordinatorResponse::default().with_host(host);
             reply::encode(to, &found.with_port(port).with_error_code(code))
         }
-        Request::JoinGroup(it) => reply::encode(to, &groups.join(&it)),
-        Request::SyncGroup(it) => reply::encode(to, &groups.sync(&it)),
-        Request::Heartbeat(it) => reply::encode(to, &groups.heartbeat(&it)),
-        Request::LeaveGroup(it) => reply::encode(to, &groups.leave(&it)),
-        Request::OffsetCommit(it) => reply::encode(to, &groups.commit(&it)),
-        Request::OffsetFetch(it) => reply::encode(to, &groups.committed(&it)),
-        Request::DeleteGroups(_) => reply::encode(to, &DeleteGroupsResponse::default()),
-        other => panic!("the stub does not know {:?}", other.api()),
+        Request::DeleteGroups(it) => {
+            locked()
+                .deleted_groups
+                .extend(it.groups_names.iter().map(|it| it.to_string()));
+            reply::encode(to, &DeleteGroupsResponse::default())
+        }
+        Request::AddPartitionsToTxn(it) => {
+            reply::encode(to, &stub_transactions::add(&it, &mut locked()))
+        }
+        Request::EndTxn(it) => reply::encode(to, &stub_transactions::end(&it, &mut locked())),
+        other => groups
+            .response(to, other)
+            .unwrap_or_else(|other| super::stub_assigned::response(to, *other, world)),
     };
     response.unwrap()
 }
@@ -328,16 +368,35 @@ fn create(request: &CreateTopicsRequest, world: &mut World) -> CreateTopicsRespo
             result = result.with_error_code(36);
         }
         for index in (0..topic.num_partitions).filter(|_| result.error_code == 0) {
-            let partition = Partition {
-                replicas,
-                ..Partition::default()
-            };
+            let mut partition = Partition::default();
+            partition.replicas = replicas;
             let key = (topic.name.clone(), index);
             world.partitions.insert(key, partition);
+        }
+        let config = |it: &create_topics_request::CreatableTopicConfig| {
+            DescribeConfigsResourceResult::default()
+                .with_name(it.name.clone())
+                .with_value(it.value.clone())
+        };
+        if result.error_code == 0 {
+            world.configs.insert(
+                topic.name.clone(),
+                topic.configs.iter().map(config).collect(),
+            );
         }
         results.push(result);
     }
     CreateTopicsResponse::default().with_topics(results)
+}
+
+fn configs(request: &DescribeConfigsRequest, world: &World) -> DescribeConfigsResponse {
+    let results = request.resources.iter().map(|it| {
+        let configs = world.configs.get(&TopicName(it.resource_name.clone()));
+        DescribeConfigsResult::default()
+            .with_resource_name(it.resource_name.clone())
+            .with_configs(configs.cloned().unwrap_or_default())
+    });
+    DescribeConfigsResponse::default().with_results(results.collect())
 }
 
 fn delete(request: DeleteTopicsRequest, world: &mut World) -> DeleteTopicsResponse {
@@ -370,7 +429,9 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
                 .with_replica_nodes(replicas.clone().collect())
                 .with_isr_nodes(replicas.collect())
         });
-        let topic = MetadataResponseTopic::default().with_name(requested.name.clone());
+        let topic = MetadataResponseTopic::default()
+            .with_name(requested.name.clone())
+            .with_topic_id(super::stub_assigned::TOPIC_ID);
         topics.push(topic.with_partitions(partitions.collect()));
     }
     let brokers = world.ports.iter().enumerate().map(broker).collect();
@@ -411,7 +472,13 @@ fn produce(request: &ProduceRequest, broker_id: BrokerIndex, world: &mut World) 
         for data in &topic.partition_data {
             let key = (topic.name.clone(), data.index);
             let records = data.records.clone().unwrap_or_default();
-            let (code, base) = produce_batch(key, records, broker_id, world);
+            let (code, base) = produce_batch(
+                key,
+                records,
+                request.transactional_id.is_some(),
+                broker_id,
+                world,
+            );
             let response = PartitionProduceResponse::default().with_index(data.index);
             responses.push(response.with_error_code(code).with_base_offset(base));
         }
@@ -425,6 +492,7 @@ fn produce(request: &ProduceRequest, broker_id: BrokerIndex, world: &mut World) 
 fn produce_batch(
     key: (TopicName, i32),
     records: Bytes,
+    is_transactional: bool,
     broker_id: BrokerIndex,
     world: &mut World,
 ) -> (i16, i64) {
@@ -449,92 +517,7 @@ fn produce_batch(
         world.hangs_up = Some(thread::current().id());
     }
     let partition = world.partitions.get_mut(&key).unwrap();
-    let (base, bytes) = (partition.end, records.to_vec());
-    if u32_at(&bytes, PRODUCER_AT) != u32::MAX {
-        let sequence = u32_at(&bytes, SEQUENCE_AT);
-        if sequence < partition.sequence {
-            // A duplicate. With one producer, a record's sequence number equals its offset.
-            return (0, i64::from(sequence));
-        }
-        if sequence != partition.sequence {
-            return (45, -1);
-        }
-        partition.sequence += u32_at(&bytes, COUNT_AT);
-    }
-    partition.keep(bytes, number, fault);
-    (0, base)
-}
-
-impl Partition {
-    fn keep(&mut self, mut bytes: Vec<u8>, number: u64, fault: Fault) {
-        let records = i64::from(u32_at(&bytes, COUNT_AT));
-        match fault {
-            Fault::ForgetBatch(at) if at == number => {
-                self.end += records;
-                return;
-            }
-            Fault::SwapBatch(at) if at == number => {
-                self.end += records;
-                self.held_back = Some(bytes);
-                return;
-            }
-            Fault::RepeatBatch(at) if at == number => self.push(bytes.clone(), records),
-            Fault::FlipBit(at) if at == number => *bytes.last_mut().unwrap() ^= 1,
-            Fault::FlipBitAndSum(at) if at == number => {
-                // The last byte is the header count; the last value ends just before it.
-                let value_end = bytes.len() - 2;
-                bytes[value_end] ^= 1;
-            }
-            Fault::ForgetRecord(at) if at == number => rewrite(&mut bytes, |it| {
-                it.remove(1);
-            }),
-            Fault::SwapRecords(at) if at == number => rewrite(&mut bytes, |it| it.swap(1, 2)),
-            Fault::RepeatRecord(at) if at == number => {
-                rewrite(&mut bytes, |it| it[2] = it[1].clone())
-            }
-            _ => {}
-        }
-        if !matches!(fault, Fault::FlipBit(_)) {
-            let crc = crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes();
-            bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc);
-        }
-        if let Some(held_back) = self.held_back.take() {
-            // Each batch takes the offsets that were acknowledged for the other.
-            self.end -= records;
-            self.push(bytes, records);
-            self.push(held_back, records);
-            return;
-        }
-        self.push(bytes, records);
-    }
-
-    fn push(&mut self, mut bytes: Vec<u8>, records: i64) {
-        bytes[..8].copy_from_slice(&self.end.to_be_bytes());
-        self.log.push(Batch {
-            base: self.end,
-            records,
-            bytes,
-        });
-        self.end += records;
-    }
-}
-
-/// Splits a batch into records, applies `change`, and reassembles it.
-fn rewrite(bytes: &mut Vec<u8>, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
-    let mut records = Vec::new();
-    let mut at = HEAD_BYTES;
-    while at < bytes.len() {
-        // Records of 100 bytes have a length of two bytes, zigzag.
-        let length = (usize::from(bytes[at] & 0x7f) | usize::from(bytes[at + 1]) << 7) / 2 + 2;
-        records.push(bytes[at..at + length].to_vec());
-        at += length;
-    }
-    change(&mut records);
-    bytes.truncate(HEAD_BYTES);
-    bytes.extend(records.concat());
-    bytes[COUNT_AT..HEAD_BYTES].copy_from_slice(&(records.len() as u32).to_be_bytes());
-    let length = (bytes.len() - LENGTH_AT - 4) as u32;
-    bytes[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
+    partition.append(records.to_vec(), is_transactional, number, fault)
 }
 
 /// Serves a Fetch, polling until records are available or `max_wait_ms` expires.
@@ -557,7 +540,11 @@ fn fetch(request: &FetchRequest, broker_id: BrokerIndex, world: &Mutex<World>) -
                 }
                 let key = (topic.topic.clone(), requested.partition);
                 let corrupts = matches!(fault, Fault::SpoilFetches(good) if good <= world.fetched);
-                let bytes = world.partitions[&key].from(requested.fetch_offset, corrupts);
+                let (partition, offset) = (&world.partitions[&key], requested.fetch_offset);
+                let (end, aborted) =
+                    stub_transactions::visible(partition, offset, request.isolation_level);
+                let response = response.with_aborted_transactions(Some(aborted));
+                let bytes = partition.from(offset, end, corrupts);
                 found += bytes.len();
                 world.fetched += u64::from(!bytes.is_empty());
                 let is_empty = matches!(fault, Fault::EmptyFetches(it) if world.fetched <= it);
@@ -574,26 +561,4 @@ fn fetch(request: &FetchRequest, broker_id: BrokerIndex, world: &Mutex<World>) -
         waited += 1;
         thread::sleep(Duration::from_millis(1));
     }
-}
-
-impl Partition {
-    fn from(&self, offset: i64, corrupts: bool) -> Vec<u8> {
-        let first = self
-            .log
-            .partition_point(|it| it.base + it.records <= offset);
-        let after = self.log[first..].iter();
-        let mut bytes = Vec::new();
-        for batch in after {
-            bytes.extend_from_slice(&batch.bytes);
-            *bytes.last_mut().unwrap() ^= u8::from(corrupts);
-            if bytes.len() > 256 << 10 {
-                break;
-            }
-        }
-        bytes
-    }
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes(bytes[at..at + 4].try_into().unwrap())
 }

@@ -16,7 +16,7 @@ use thalweg_wire::messages::offset_fetch_response::{
     OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
 use thalweg_wire::messages::*;
-use thalweg_wire::{ReplyTo, Request, reply};
+use thalweg_wire::{ReplyTo, Request, WireError, reply};
 
 const NOT_COORDINATOR: i16 = 16;
 const REBALANCE_IN_PROGRESS: i16 = 27;
@@ -46,6 +46,23 @@ impl Group {
 }
 
 impl Groups {
+    /// Handles a request of the classic protocol, and returns any other.
+    pub fn response(
+        &self,
+        to: ReplyTo,
+        request: Request,
+    ) -> Result<Result<Bytes, WireError>, Box<Request>> {
+        Ok(match request {
+            Request::JoinGroup(it) => reply::encode(to, &self.join(&it)),
+            Request::SyncGroup(it) => reply::encode(to, &self.sync(&it)),
+            Request::Heartbeat(it) => reply::encode(to, &self.heartbeat(&it)),
+            Request::LeaveGroup(it) => reply::encode(to, &self.leave(&it)),
+            Request::OffsetCommit(it) => reply::encode(to, &self.commit(&it)),
+            Request::OffsetFetch(it) => reply::encode(to, &self.committed(&it)),
+            other => return Err(Box::new(other)),
+        })
+    }
+
     /// Handles JoinGroup, blocking until all members have rejoined.
     pub fn join(&self, request: &JoinGroupRequest) -> JoinGroupResponse {
         let mut groups = self.groups.lock().unwrap();
@@ -143,7 +160,7 @@ impl Groups {
 
     pub fn commit(&self, request: &OffsetCommitRequest) -> OffsetCommitResponse {
         let mut groups = self.groups.lock().unwrap();
-        let group = groups.get_mut(&request.group_id).unwrap();
+        let group = groups.entry(request.group_id.clone()).or_default();
         let mut topics = Vec::new();
         for topic in &request.topics {
             let mut partitions = Vec::new();
@@ -160,8 +177,8 @@ impl Groups {
     }
 
     pub fn committed(&self, request: &OffsetFetchRequest) -> OffsetFetchResponse {
-        let groups = self.groups.lock().unwrap();
-        let group = &groups[&request.group_id];
+        let mut groups = self.groups.lock().unwrap();
+        let group = &*groups.entry(request.group_id.clone()).or_default();
         let of_topic = |topic: &OffsetFetchRequestTopic| {
             let of_partition = |index: &i32| {
                 let found = group.committed.get(&(topic.name.clone(), *index));

@@ -16,6 +16,9 @@ impl Fault {
     /// Returns the API versions to advertise.
     pub fn offered(self) -> Vec<ApiVersion> {
         let mut all = ApiSet::ENGINE.advertised();
+        if self == Self::OnlyClassicGroups {
+            all.retain(|it| it.api_key < ApiKey::ConsumerGroupHeartbeat as i16);
+        }
         let Self::Older { produce, fetch } = self else {
             return all;
         };

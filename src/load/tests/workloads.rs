@@ -36,10 +36,6 @@ fn check_holds(brokers: usize, change: impl Fn(&mut Plan)) {
             plan.producers = 2;
             plan.fill = ByteCount::kib(256);
             change(plan);
-            // The stub knows one producer id.
-            if plan.idempotent {
-                plan.producers = 1;
-            }
         });
 
         let (verdict, failure) = (&outcome.verdict, &outcome.failure);
