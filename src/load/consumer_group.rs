@@ -108,6 +108,21 @@ impl ConsumerGroup {
         let is_whole = counts.iter().sum::<usize>() as u64 >= plan.all_partitions()
             && busy >= counts.len().min(plan.partitions as usize);
         let members = if is_whole { counts.len() } else { 0 };
+        let mut epoch = epoch;
+        if plan.group_protocol == GroupProtocol::Share {
+            // A member whose assignment stays the same need not get the group's new epoch.
+            epoch = membership
+                .generations
+                .iter()
+                .flatten()
+                .copied()
+                .fold(epoch, i32::max);
+            membership
+                .generations
+                .iter_mut()
+                .flatten()
+                .for_each(|it| *it = epoch);
+        }
         membership.joined(member, epoch, members);
     }
 

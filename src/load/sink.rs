@@ -247,6 +247,8 @@ impl<'a> Sink<'a> {
         }
         let count = u64::from(u32_at(bytes, COUNT_AT));
         if bytes[MAGIC_AT] != 2 || bytes.len() == total && !has_valid_crc(bytes) {
+            self.reply_bytes += total as u64;
+            self.reply_records += count;
             self.reading.corrupt(count, partition, base);
         } else if bytes[CODEC_AT] & CONTROL_BIT != 0 {
             self.aborted.on_marker(i64_at(bytes, PRODUCER_AT), base);

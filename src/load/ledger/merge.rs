@@ -62,9 +62,14 @@ impl ReadHistory {
             }
         }
         let mut all: HashMap<u32, Ranges> = HashMap::new();
-        let mut reread = 0;
+        let mut reread = 0_u64;
         for (stream, ranges) in generations.into_values().flatten() {
             reread += add(all.entry(stream).or_default(), ranges);
+        }
+        // Passing an aborted batch again is no reread.
+        for batches in whole.skipped.values() {
+            let skipped = batches.iter().map(|it| it.first..it.end()).collect();
+            reread = reread.saturating_sub(add(&mut Vec::new(), skipped));
         }
         let streams = all.into_iter();
         whole.streams = streams
@@ -120,7 +125,7 @@ fn add(ranges: &mut Ranges, more: Ranges) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Ledger;
+    use super::super::{Ledger, StoredBatch};
     use super::*;
 
     const STREAM: u32 = 3;
@@ -163,6 +168,24 @@ mod tests {
         let verdict = whole.verify(&ledger(), true);
         assert_eq!(reread, 20);
         assert!(verdict.holds() && verdict.read == 120, "{verdict:?}");
+    }
+
+    #[test]
+    fn an_aborted_batch_that_two_generations_skip_is_not_reread() {
+        let skipping = |generation| {
+            let mut reading = reading(&[(90, 100)]);
+            reading.skip(
+                STREAM,
+                StoredBatch {
+                    first: 100,
+                    count: 7,
+                    offset: 100,
+                },
+            );
+            (generation, reading)
+        };
+
+        assert_eq!(ReadHistory::of_group(vec![skipping(1), skipping(2)]).1, 10);
     }
 
     #[test]

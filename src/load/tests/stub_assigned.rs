@@ -158,7 +158,7 @@ fn heartbeat(
         ))
 }
 
-/// Gives every member all partitions.
+/// Gives every member all partitions. As in Thalweg, its epoch changes only with its assignment.
 fn share_heartbeat(
     request: &ShareGroupHeartbeatRequest,
     world: &mut World,
@@ -172,8 +172,13 @@ fn share_heartbeat(
     let topic = share::TopicPartitions::default()
         .with_topic_id(TOPIC_ID)
         .with_partitions(all);
+    let epoch = if request.member_epoch > 0 {
+        request.member_epoch
+    } else {
+        group.epoch
+    };
     ShareGroupHeartbeatResponse::default()
-        .with_member_epoch(group.epoch)
+        .with_member_epoch(epoch)
         .with_assignment(Some(
             share::Assignment::default().with_topic_partitions(vec![topic]),
         ))
