@@ -327,7 +327,13 @@ impl<'a> Consumer<'a> {
                 empty_polls + 1
             };
             if self.to_the_end && empty_polls > empty_polls_max {
-                return Ok(());
+                let is_blocked =
+                    self.sink.has_open_transaction && self.job.plan.transaction.is_some();
+                return if is_blocked {
+                    Err(LoadError::OpenTransaction)
+                } else {
+                    Ok(())
+                };
             }
             if let Some(session) = self.session {
                 let moved = std::mem::take(&mut self.sink.moved);

@@ -45,6 +45,8 @@ pub enum LoadError {
     Wire(WireError),
     /// The observer ended the run before anything was measured.
     Interrupted,
+    /// An open transaction hides committed records from `read_committed` consumers.
+    OpenTransaction,
     /// The broker lacks this feature, which the plan needs.
     Unsupported(&'static str),
     /// A thread of the engine panicked.
@@ -67,6 +69,7 @@ impl LoadError {
             | Self::Reply(_)
             | Self::Wire(_)
             | Self::Interrupted
+            | Self::OpenTransaction
             | Self::Unsupported(_)
             | Self::Panicked
             | Self::Security(_) => false,
@@ -211,6 +214,11 @@ impl fmt::Display for LoadError {
             Self::Reply(what) => write!(f, "unexpected response from the broker: {what}"),
             Self::Wire(error) => write!(f, "unexpected response from the broker: {error:?}"),
             Self::Interrupted => write!(f, "interrupted before anything was measured"),
+            Self::OpenTransaction => write!(
+                f,
+                "the committed records cannot be read, because a transaction in the topic stays \
+                 open: another writer's, or one that the broker has not completed"
+            ),
             Self::Unsupported(what) => write!(f, "this broker does not support {what}"),
             Self::Panicked => write!(f, "a thread of the load engine panicked"),
             Self::Security(why) => write!(f, "{why} (client properties: --command-config FILE)"),

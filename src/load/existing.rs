@@ -49,7 +49,8 @@ fn conflict(plan: &Plan, topic: &MetadataResponseTopic) -> Option<&'static str> 
     let replicas = usize::from(plan.replicas);
     if !plan.keep_topic {
         Some(
-            "and would be deleted after the run: name another, or pass --keep-topic to write into it",
+            "and would be deleted after the run: name another, or pass --keep-topic to write \
+             into it",
         )
     } else if topic.partitions.len() != plan.partitions as usize {
         Some("with another number of partitions (--partitions)")

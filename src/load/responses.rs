@@ -227,8 +227,10 @@ impl<'a> Frame<'a> {
         sink: &mut Sink<'_>,
     ) -> Result<(), LoadError> {
         let code = self.i16()?;
-        // High watermark, last stable offset, log start offset.
-        self.skip(24)?;
+        let (high_watermark, last_stable) = (self.i64()?, self.i64()?);
+        sink.has_open_transaction |= (0..high_watermark).contains(&last_stable);
+        // Log start offset.
+        self.skip(8)?;
         let mut aborted = Vec::new();
         for _ in 0..self.length()? {
             let producer = self.i64()?;

@@ -73,18 +73,10 @@ pub fn run(
     });
     // Clean up after a failure too, since the broker may be in production use.
     if !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
-        // A broker with outdated metadata hides an existing topic from `check_topics`.
-        let topics = &admin.created;
-        // The first connection is closed if its broker is down, or the run outlasted its idle
-        // timeout.
-        let mut deleted = match plan.keep_topic {
-            true => Ok(()),
-            false => brokers.with_admin(plan, |admin| admin.delete_named(topics)),
-        };
         // After a lost connection, looking for coordinators would only time out.
-        if has_run && !ran.as_ref().is_err_and(LoadError::is_retriable) {
-            deleted = deleted.and_then(|()| delete_groups(plan, &brokers, writer));
-        }
+        let has_groups = has_run && !ran.as_ref().is_err_and(LoadError::is_retriable);
+        // A broker with outdated metadata hides an existing topic from `check_topics`.
+        let deleted = clean_up(plan, &brokers, &admin.created, has_groups.then_some(writer));
         // The report of an aborted run matters more than a failed cleanup.
         if ran
             .as_ref()
@@ -94,6 +86,21 @@ pub fn run(
         }
     }
     ran
+}
+
+/// Deletes the `created` topics unless they are to be kept, and the groups of `writer`.
+fn clean_up(
+    plan: &Plan,
+    brokers: &Brokers,
+    created: &[String],
+    writer: Option<Writer>,
+) -> Result<(), LoadError> {
+    if !plan.keep_topic {
+        // The first connection is closed if its broker is down, or the run outlasted its idle
+        // timeout.
+        brokers.with_admin(plan, |admin| admin.delete_named(created))?;
+    }
+    writer.map_or(Ok(()), |it| delete_groups(plan, brokers, it))
 }
 
 /// Runs the workload on existing topics.

@@ -47,6 +47,8 @@ pub struct Sink<'a> {
     pub moved: Vec<usize>,
     /// Whether the current response has any batch, also one that is skipped.
     pub has_batches: bool,
+    /// Whether it shows a last stable offset below the high watermark.
+    pub has_open_transaction: bool,
     pub aborted: AbortedTransactions,
     /// The records that a share consumer has acquired.
     delivered: Vec<RecordRange>,
@@ -71,6 +73,7 @@ impl<'a> Sink<'a> {
             refused: None,
             moved: Vec::new(),
             has_batches: false,
+            has_open_transaction: false,
             aborted: AbortedTransactions::default(),
             delivered: Vec::new(),
         }
@@ -103,6 +106,7 @@ impl<'a> Sink<'a> {
         self.arrived.clear();
         self.moved.clear();
         self.has_batches = false;
+        self.has_open_transaction = false;
     }
 
     /// Counts the current response, whose request was sent at `sent_ns`. In an open loop, each

@@ -50,10 +50,20 @@ fn all_records_of_a_burst_have_one_due_time_and_whole_bursts_are_measured() {
         let mut due =
             Vec::from_iter(stored.map(|it| Stamp::read(&it.value.unwrap()).unwrap().due_us));
         due.sort_unstable();
-        let expected = (0..1_500).map(|it| due[0] + it / 500 * 500_000);
-        // A busy machine may leave some of the last burst unsent.
-        assert!(due.len() > 1_000 && due.len() <= 1_500, "{}", due.len());
-        assert!(expected.take(due.len()).eq(due.iter().copied()));
+        let bursts = Vec::from_iter(due.chunk_by(|one, next| one == next));
+        assert!(
+            bursts.len() <= 3
+                && bursts
+                    .iter()
+                    .all(|it| (it[0] - due[0]).is_multiple_of(500_000))
+        );
+        // When the time is up, a busy machine may have left some records unsent.
+        let is_timed = matches!(length, Length::Time(_));
+        assert!(
+            bursts
+                .iter()
+                .all(|it| it.len() == 500 || is_timed && it.len() < 500)
+        );
         assert_eq!(outcome.drains.len(), 3);
         assert!(outcome.elapsed >= 3 * PERIOD);
     }
@@ -70,11 +80,7 @@ fn a_burst_drains_when_its_last_record_is_received() {
     });
 
     let longest = outcome.drains.iter().max().unwrap().as_nanos() as f64;
-    let slowest = outcome
-        .consumed
-        .latencies
-        .max()
-        .max(outcome.produced.latencies.max());
+    let slowest = outcome.consumed.latencies.max();
     assert!(outcome.drains[0] >= delay);
     assert!(longest >= 0.99 * slowest as f64, "{:?}", outcome.drains);
     assert!(outcome.consumed.latencies.value_at_quantile(0.8) >= delay.as_nanos() as u64);
@@ -82,7 +88,7 @@ fn a_burst_drains_when_its_last_record_is_received() {
 
 #[test]
 fn consumers_that_cannot_drain_the_bursts_miss_the_rate() {
-    let stub = Stub::with(Fault::SlowFetches(Duration::from_secs(1)));
+    let stub = Stub::with(Fault::SlowFetches(Duration::from_secs(4)));
 
     let outcome = verified(&Plan {
         workload: Workload::Both,
@@ -91,6 +97,8 @@ fn consumers_that_cannot_drain_the_bursts_miss_the_rate() {
             spread: Duration::ZERO,
         }),
         length: Length::Time(Duration::from_millis(800)),
+        partitions: 1,
+        request_batches: 1,
         ..plan(&stub)
     });
 

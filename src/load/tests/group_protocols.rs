@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::stub::{Fault, Stub};
 use super::{NoObserver, check_refused, run, small_plan, verified};
 use crate::{GroupProtocol, Length, Plan, Workload};
+use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Consumer, GroupProtocol::Share];
@@ -140,5 +141,28 @@ fn a_broker_without_the_protocol_is_refused_before_a_topic_is_made() {
         );
         assert_eq!(stub.creations(), 0);
         check_refused("join groups", |it| it.group_protocol = protocol);
+    }
+}
+
+#[test]
+fn a_group_catches_up_with_a_backlog_of_transactions() {
+    for protocol in PROTOCOLS {
+        let stub = Stub::with(Fault::None);
+
+        let outcome = verified(&Plan {
+            transaction: Some(Duration::from_millis(20)),
+            rate: Some(2_000),
+            backlog: ByteCount::kib(256),
+            length: Length::Time(Duration::from_secs(20)),
+            ..plan(&stub, protocol)
+        });
+
+        assert!(
+            outcome
+                .groups
+                .iter()
+                .all(|it| it.read == outcome.verdict.read),
+            "{protocol:?}"
+        );
     }
 }

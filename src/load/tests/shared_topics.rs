@@ -168,7 +168,7 @@ fn parts_write_and_read_only_their_partitions() {
 }
 
 #[test]
-fn the_end_offsets_of_all_partitions_tell_that_one_part_ran_after_another() {
+fn the_end_offsets_of_all_partitions_show_that_one_part_ran_after_another() {
     let stub = Stub::with(Fault::None);
     let part = |index| Plan {
         part: Some(Part { index, count: 2 }),

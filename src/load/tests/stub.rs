@@ -81,6 +81,8 @@ pub enum Fault {
     EmptyFetches(u64),
     /// After this number of fetches, flips a bit in the last record of every batch.
     SpoilFetches(u64),
+    /// Writes no transaction marker.
+    NoMarkers,
     /// Commits the transactions that producers abort.
     CommitAborted,
     /// Aborts the transaction of this EndTxn, although it is to be committed.
@@ -512,6 +514,10 @@ fn produce_batch(
     {
         thread::sleep(time);
     }
+    // Transactions end by time, so a test has many only if its batches take some.
+    if is_transactional {
+        thread::sleep(Duration::from_micros(200));
+    }
     let (number, fault) = (world.batches, world.fault);
     if fault == Fault::HangUp(number) {
         world.hangs_up = Some(thread::current().id());
@@ -543,7 +549,10 @@ fn fetch(request: &FetchRequest, broker_id: BrokerIndex, world: &Mutex<World>) -
                 let (partition, offset) = (&world.partitions[&key], requested.fetch_offset);
                 let (end, aborted) =
                     stub_transactions::visible(partition, offset, request.isolation_level);
-                let response = response.with_aborted_transactions(Some(aborted));
+                let response = response
+                    .with_aborted_transactions(Some(aborted))
+                    .with_high_watermark(partition.end)
+                    .with_last_stable_offset(partition.last_stable());
                 let bytes = partition.from(offset, end, corrupts);
                 found += bytes.len();
                 world.fetched += u64::from(!bytes.is_empty());

@@ -24,6 +24,7 @@ pub fn add(request: &AddPartitionsToTxnRequest, world: &mut World) -> AddPartiti
 pub fn end(request: &EndTxnRequest, world: &mut World) -> EndTxnResponse {
     world.ended += 1;
     let commits = match world.fault {
+        Fault::NoMarkers => return EndTxnResponse::default(),
         Fault::CommitAborted => true,
         Fault::AbortCommitted(at) if at == world.ended => false,
         _ => request.committed,

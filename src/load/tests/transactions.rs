@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::stub::{Fault, Stub};
 use super::{NoObserver, check_refused, run, small_plan, verified};
-use crate::{Length, Outcome, Plan, Workload};
+use crate::{Length, LoadError, Outcome, Plan, Workload};
 use thalweg_wire::batch::{BatchHeader, Codec};
 
 /// Returns a plan whose transactions are so short that it has many. Every third is aborted.
@@ -104,6 +104,17 @@ fn a_committed_transaction_that_is_aborted_is_lost() {
 fn a_committed_batch_that_is_lost_or_doubled_fails_the_ledger() {
     assert!(outcome(Fault::ForgetBatch(1)).verdict.lost > 0);
     assert!(outcome(Fault::RepeatBatch(1)).verdict.duplicated > 0);
+}
+
+#[test]
+fn a_transaction_that_stays_open_is_named_instead_of_being_called_a_loss() {
+    let ran = run(&plan(&Stub::with(Fault::NoMarkers)), &mut NoObserver);
+
+    assert!(
+        matches!(ran, Err(LoadError::OpenTransaction)),
+        "{:?}",
+        ran.err()
+    );
 }
 
 #[test]
