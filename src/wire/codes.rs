@@ -94,6 +94,9 @@ pub const BROKER_IDS_OF_NODES: i32 = 10_012;
 /// that a secure listener needs, in UTF-8.
 pub const SECURITY_PROTOCOL_TAG: i32 = 10_020;
 
+/// Thalweg's tagged field in an ApiVersions response to its own commands: its release, in UTF-8.
+pub const RELEASE_TAG: i32 = 10_098;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// A Kafka protocol error code.

@@ -10,7 +10,7 @@ use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_runtime::ConnectionId;
-use thalweg_wire::codes::{BROKER_IDS_OF_NODES, SECURITY_PROTOCOL_TAG};
+use thalweg_wire::codes::{BROKER_IDS_OF_NODES, RELEASE_TAG, SECURITY_PROTOCOL_TAG};
 use thalweg_wire::disabled::DisabledApi;
 use thalweg_wire::later::{Earlier, Meant};
 use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -85,6 +85,7 @@ impl Shard {
         if name.as_str() == OWN_SOFTWARE {
             let tags = &mut response.unknown_tagged_fields;
             tags.insert(BROKER_IDS_OF_NODES, Bytes::new());
+            tags.insert(RELEASE_TAG, env!("CARGO_PKG_VERSION").into());
             tags.extend(security.map(|it| (SECURITY_PROTOCOL_TAG, it.protocol().into())));
         }
         self.respond(context, &response);
