@@ -24,6 +24,10 @@ pub struct DiskSample {
     /// The bytes that the file system has discarded (TRIM).
     pub discarded_bytes: u64,
     pub flushes: u64,
+    /// The time in which the disk had a request in flight.
+    pub busy_ms: u64,
+    /// What the page cache has yet to write, to any disk. This is a level, and no counter.
+    pub unflushed_bytes: u64,
 }
 
 impl ProcessSample {
@@ -110,7 +114,11 @@ impl DiskSample {
     pub fn under(directory: &Path) -> Option<Self> {
         let stat = fs::read_to_string(sysfs_disk(directory)?.join("stat")).ok()?;
         let fields: Vec<u64> = stat.split_whitespace().flat_map(str::parse).collect();
+        let memory = fs::read_to_string("/proc/meminfo").ok()?;
+        let unflushed = ["\nDirty:", "\nWriteback:"].map(|name| number_after(&memory, name));
         Some(Self {
+            busy_ms: *fields.get(9)?,
+            unflushed_bytes: unflushed.into_iter().sum::<Option<u64>>()? * 1024,
             written_bytes: fields.get(6)? * SECTOR_BYTES,
             discarded_bytes: fields.get(13).copied().unwrap_or(0) * SECTOR_BYTES,
             flushes: fields.get(15).copied().unwrap_or(0),

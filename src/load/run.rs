@@ -95,12 +95,14 @@ fn clean_up(
     created: &[String],
     writer: Option<Writer>,
 ) -> Result<(), LoadError> {
+    // Kafka cannot delete a share group whose topic is gone.
+    let groups = writer.map_or(Ok(()), |it| delete_groups(plan, brokers, it));
     if !plan.keep_topic {
         // The first connection is closed if its broker is down, or the run outlasted its idle
         // timeout.
         brokers.with_admin(plan, |admin| admin.delete_named(created))?;
     }
-    writer.map_or(Ok(()), |it| delete_groups(plan, brokers, it))
+    groups
 }
 
 /// Runs the workload on existing topics.

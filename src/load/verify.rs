@@ -48,7 +48,8 @@ impl Readers {
 }
 
 /// Reads the retained records from `cursors` on at their current leaders, and verifies them against
-/// `ledger`. Restarts from the new log start if retention overtakes a reader.
+/// `ledger`. Restarts from the log start if that overtakes a reader. Unless the plan has retention,
+/// the records before it are lost.
 pub fn verify(
     job: &Job<'_>,
     ledger: &mut Ledger,
@@ -59,14 +60,18 @@ pub fn verify(
     let mut attempts = 1;
     loop {
         let checked = with_current_leaders(job.plan, job.route, |route| {
+            let mut starts = Vec::new();
+            if job.plan.expires() || attempts > 1 {
+                starts = offsets(job.plan, route, EARLIEST)?;
+            }
             if job.plan.expires() {
-                ledger.log_starts = offsets(job.plan, route, EARLIEST)?;
+                ledger.log_starts.clone_from(&starts);
             }
             let ends = ends(job.plan, route)?;
             let mut cursors = cursors.to_vec();
             for cursor in &mut cursors {
                 let at = cursor.partition as usize;
-                cursor.next = (cursor.next).max(ledger.log_starts.get(at).map_or(0, |it| *it));
+                cursor.next = (cursor.next).max(starts.get(at).map_or(0, |it| *it));
                 cursor.end = ends[at];
             }
             read(&Job { route, ..*job }, ledger, &cursors, readers, observer)
@@ -76,7 +81,7 @@ pub fn verify(
             checked,
             Err(LoadError::Refused { code, .. }) if code == ErrorCode::OffsetOutOfRange as i16
         );
-        if !(is_gone && job.plan.expires() && attempts < ATTEMPTS_MAX) {
+        if !(is_gone && attempts < ATTEMPTS_MAX) {
             return checked;
         }
         attempts += 1;
