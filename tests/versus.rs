@@ -74,39 +74,58 @@ fn figure_lines<'a>(printed: &'a str, name: &str) -> Vec<&'a str> {
 
 /// Starts a proxy to `broker` that flips one bit in each connection's first response with records.
 fn corrupting_proxy(broker: SocketAddr) -> SocketAddr {
+    let corrupt = |frame: &mut [u8]| {
+        let has_records = frame.len() > RECORDS_BYTES;
+        if has_records {
+            frame[frame.len() / 2] ^= 1;
+        }
+        has_records
+    };
+    proxy(broker, |_| true, corrupt)
+}
+
+/// Starts a proxy behind which `broker` does not reveal that it is Thalweg, because each
+/// connection's ApiVersions request names other software.
+fn disguising_proxy(broker: SocketAddr) -> SocketAddr {
+    let rename = |frame: &mut [u8]| {
+        if let Some(at) = frame.windows(8).position(|it| it == b"\x08thalweg") {
+            frame[at + 1] = b'T';
+        }
+        true
+    };
+    proxy(broker, rename, |_| true)
+}
+
+/// May change a frame, and returns true to leave the connection's later ones alone.
+type Change = fn(&mut [u8]) -> bool;
+
+fn proxy(broker: SocketAddr, request: Change, response: Change) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
     thread::spawn(move || {
         for near in listener.incoming().flatten() {
             let far = TcpStream::connect(broker).expect("it runs");
-            let (mut source, mut sink) = (
-                near.try_clone().expect("a socket"),
-                far.try_clone().expect("a socket"),
-            );
-            thread::spawn(move || {
-                let _ = std::io::copy(&mut source, &mut sink);
-                let _ = sink.shutdown(std::net::Shutdown::Write);
-            });
-            thread::spawn(move || relay_responses(far, near));
+            for (source, sink, change) in [(&near, &far, request), (&far, &near, response)] {
+                let [source, sink] = [source, sink].map(|it| it.try_clone().expect("a socket"));
+                thread::spawn(move || {
+                    relay(&source, &sink, change);
+                    let _ = sink.shutdown(std::net::Shutdown::Write);
+                });
+            }
         }
     });
     address
 }
 
-fn relay_responses(mut far: TcpStream, mut near: TcpStream) -> Option<()> {
-    let mut has_corrupted = false;
+fn relay(mut source: &TcpStream, mut sink: &TcpStream, change: Change) -> Option<()> {
+    let mut has_changed = false;
     loop {
         let mut length = [0; 4];
-        far.read_exact(&mut length).ok()?;
+        source.read_exact(&mut length).ok()?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        far.read_exact(&mut frame).ok()?;
-        if frame.len() > RECORDS_BYTES && !has_corrupted {
-            let middle = frame.len() / 2;
-            frame[middle] ^= 1;
-            has_corrupted = true;
-        }
-        near.write_all(&length).ok()?;
-        near.write_all(&frame).ok()?;
+        source.read_exact(&mut frame).ok()?;
+        has_changed = has_changed || change(&mut frame);
+        sink.write_all(&[&length, &frame[..]].concat()).ok()?;
     }
 }
 
@@ -277,10 +296,10 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
 fn a_load_is_prepared_once_and_its_producers_are_probed_unless_they_are_given() {
     let scratch = Scratch::new("versus-probes");
     let broker = start(&scratch, "other");
-    let printed = |flags: &[&str]| {
+    let printed = |address: SocketAddr, flags: &[&str]| {
         let output = Command::new(loadgen::program())
             .args(["versus", "--preset", "batch-1k", "--without-thalweg"])
-            .args(["--against", &format!("other={}", broker.address)])
+            .args(["--against", &format!("other={address}")])
             .args(["--seconds", "1", "--warm-up", "0", "--repeats", "2"])
             .args(["--kafka-warm-up", "0.2"])
             .args(flags)
@@ -290,13 +309,18 @@ fn a_load_is_prepared_once_and_its_producers_are_probed_unless_they_are_given() 
         text(&output.stdout) + &text(&output.stderr)
     };
 
-    let probed = printed(&[]);
-    let given = printed(&["--producers", "1"]);
+    let probed = printed(broker.address, &[]);
+    let given = printed(disguising_proxy(broker.address), &["--producers", "1"]);
 
-    for once in ["warming other", "with 2 producers", "that saturate"] {
+    for once in ["with 2 producers", "that saturate"] {
         assert_eq!(probed.matches(once).count(), 1, "{once}: {probed}");
     }
+    // Thalweg has no JVM to warm up, whatever it is called.
+    assert!(!probed.contains("warm"), "{probed}");
+    let version = concat!("Thalweg ", env!("CARGO_PKG_VERSION"), ", 1 node");
+    assert!(probed.contains(version), "{probed}");
     assert!(!given.contains("probing"), "{given}");
+    assert_eq!(given.matches("warming other").count(), 1, "{given}");
     assert!(given.contains("other: may not be warm"), "{given}");
 }
 

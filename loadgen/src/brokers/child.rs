@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::FileTypeExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -14,7 +15,7 @@ use signal_hook::iterator::Signals;
 use thalweg_runtime::probe::free_ports;
 
 use super::Volume;
-use crate::affinity::{cpus_of, pin};
+use crate::base::affinity::{cpus_of, pin};
 
 /// A broker that we started. Dropping it kills it.
 pub struct Broker {
@@ -122,6 +123,8 @@ pub fn child_command(program: impl AsRef<Path>) -> Command {
         Some(setpriv) => {
             let mut command = Command::new(setpriv);
             command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+            // Ctrl-C must reach only loadgen, which still reads its records back.
+            command.process_group(0);
             command
         }
         None => Command::new(program),

@@ -12,8 +12,8 @@ use clap::Subcommand;
 use super::child::{child_command, choose_port, find_in_path};
 use super::jars::{KAFKA_VERSION, kafka_jars};
 use super::{Broker, Membership, wait_until_ready};
-use crate::output::print;
-use crate::security::{Certificates, ClientProperties};
+use crate::base::files::print;
+use crate::base::security::{Certificates, ClientProperties};
 
 /// An arbitrary cluster id: 16 bytes in Kafka's base64.
 const CLUSTER_ID: &str = "dGhhbHdlZy1yaXZhbC0xMA";

@@ -1,16 +1,25 @@
-//! Downloads and starts the brokers to compare.
+//! The brokers under test: downloads, starts, stops and samples them.
 //!
 //! Knows: Maven, Java, each broker's settings, readiness checks.
 //! Must not know: workloads, reports.
 //! Start reading at `Kafka::start`.
 
 mod child;
+pub mod external;
+pub mod identity;
 mod jars;
 mod kafka;
+pub mod kills;
+pub mod local;
 mod membership;
+pub mod metrics;
 mod nodes;
 mod ready;
+pub mod settle;
+pub mod space;
+pub mod spec;
 mod thalweg;
+pub mod throttle;
 mod volume;
 
 pub use child::{Broker, child_command};

@@ -89,12 +89,9 @@ impl Nodes {
         self.all.iter().map(Broker::pid).collect()
     }
 
-    /// Returns a single node's metrics address, or `None` for a cluster, whose shard ids collide.
-    pub fn metrics(&self) -> Option<SocketAddr> {
-        match &self.all[..] {
-            [only] => only.metrics,
-            _ => None,
-        }
+    /// Returns the metrics address of each node that has one.
+    pub fn metrics(&self) -> Vec<SocketAddr> {
+        self.all.iter().filter_map(|it| it.metrics).collect()
     }
 
     pub fn at(&mut self, index: usize) -> &mut Broker {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use thalweg_runtime::probe::free_ports;
 
-use crate::process::Machine;
-use crate::security::{Certificates, ClientProperties};
+use crate::base::security::{Certificates, ClientProperties};
+use thalweg_load::process::Machine;
 
 use super::child::{child_command, choose_port};
 use super::{Broker, Membership, wait_until_ready};

@@ -12,8 +12,8 @@ use super::device::{RateCell, device_rate};
 use super::floor::{Floor, FloorKind};
 use super::host::loopback;
 use super::machine_limits::MachineLimits;
-use crate::comparison::Spread;
-use crate::report::Percentiles;
+use crate::base::statistics::Percentiles;
+use crate::base::statistics::Spread;
 
 /// One measurement of the machine's limits.
 #[derive(Clone, Debug, Default)]

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thalweg_load::Latencies;
 
-use super::device::{ALIGN_BYTES, O_DIRECT, O_DSYNC, histogram};
-use crate::report::Percentiles;
-use crate::settle::settle;
+use super::device::{ALIGN_BYTES, O_DIRECT, O_DSYNC};
+use crate::base::statistics::Percentiles;
+use crate::brokers::settle::settle;
 
 const TICK: Duration = Duration::from_millis(1);
 /// The most ticks in one write, which bounds the buffer.
@@ -103,7 +103,7 @@ impl Schedule {
         let buffer = vec![0x5a_u8; capacity];
         let aligned = &buffer[buffer.as_ptr().align_offset(ALIGN_BYTES)..];
         let due_at = |tick: u64| Duration::from_nanos(tick * TICK.as_nanos() as u64);
-        let (begun, mut done, mut latencies) = (Instant::now(), 0, histogram());
+        let (begun, mut done, mut latencies) = (Instant::now(), 0, Latencies::default());
         while done < self.ticks {
             thread::sleep(due_at(done).saturating_sub(begun.elapsed()));
             let due = (begun.elapsed().as_nanos() / TICK.as_nanos()) as u64 + 1;

@@ -1,7 +1,7 @@
 //! Measures the machine's limits, as a baseline for broker results.
 //!
 //! Knows: direct I/O, loopback sockets, copying and checksums.
-//! Must not know: how a broker is driven, which is for `runs`.
+//! Must not know: how a broker is driven.
 //! Start reading at `Limits::measure`.
 
 mod bare;
@@ -10,55 +10,21 @@ mod device;
 mod floor;
 mod host;
 mod machine_limits;
-mod slow_floors;
 
 use std::fmt::Write;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::Args;
 use device::{DeviceRate, device_rate};
 use serde::Serialize;
 use thalweg_base::ByteCount;
-use thalweg_client::Connector;
+use thalweg_load::process::Machine;
 
 pub use bare::BareServer;
 pub use baseline::{Baseline, Measured};
 pub use floor::{Floor, FloorKind};
 pub use machine_limits::{LimitRatios, MachineLimits};
 
-use crate::address::Address;
-use crate::output::{check_writable, create_directory, print};
-use crate::presets::Preset;
-use crate::process::Machine;
-use crate::report::counted;
-use crate::runs::run_preset;
-use crate::security::CommandConfig;
-
-/// The presets to compare with the limits: one writes, one reads from memory.
-const PRESETS: [&str; 2] = ["two-million", "fetch-1"];
-
-#[derive(Args)]
-pub struct LimitsArguments {
-    /// A directory on the device to measure
-    #[arg(long, default_value = ".")]
-    dir: PathBuf,
-    /// Seconds for each cell of each table
-    #[arg(long, default_value_t = 0.4)]
-    seconds_each: f64,
-    /// Write the figures as JSON
-    #[arg(long)]
-    json: Option<PathBuf>,
-    /// Then run `two-million` and `fetch-1` against this broker, and print its results relative to
-    /// the limits; its data should be on the same device
-    #[arg(long, value_name = "HOST:PORT", value_parser = Address::parse)]
-    broker: Option<Address>,
-    #[command(flatten)]
-    security: CommandConfig,
-    /// The presets' small sizes, to try the command itself
-    #[arg(long, requires = "broker")]
-    smoke: bool,
-}
+use crate::base::text::counted;
 
 #[derive(Serialize)]
 pub struct Limits {
@@ -70,28 +36,8 @@ pub struct Limits {
     host: host::Host,
 }
 
-impl LimitsArguments {
-    pub fn run(self) -> Result<(), String> {
-        let connector = &self.security.read()?.connector;
-        create_directory(&self.dir)?;
-        check_writable("--json", self.json.as_deref())?;
-        let limits = Limits::measure(&self.dir, self.seconds_each)?;
-        print(&limits.table());
-        if let Some(file) = &self.json {
-            let text = serde_json::to_string_pretty(&limits).map_err(|e| e.to_string())?;
-            std::fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
-        }
-        match self.broker {
-            Some(broker) => {
-                limits.compare_broker(broker.register(connector), connector, self.smoke)
-            }
-            None => Ok(()),
-        }
-    }
-}
-
 impl Limits {
-    fn measure(dir: &Path, seconds: f64) -> Result<Self, String> {
+    pub fn measure(dir: &Path, seconds: f64) -> Result<Self, String> {
         let explain = |e: std::io::Error| format!("measuring in {}: {e}", dir.display());
         Ok(Self {
             machine: Machine::here(),
@@ -103,26 +49,11 @@ impl Limits {
         })
     }
 
-    /// Runs `PRESETS` against a broker, and prints the results relative to these limits.
-    fn compare_broker(
-        &self,
-        broker: SocketAddr,
-        connector: &Connector,
-        smoke: bool,
-    ) -> Result<(), String> {
-        let limits = MachineLimits::of(&self.flushed, self.host.loopback_gb_s);
-        for name in PRESETS {
-            let report =
-                run_preset(Preset::named(name)?, broker, connector, smoke)?.with_limits(limits);
-            print(&report.table());
-            if !report.is_valid() {
-                return Err("the run does not hold".into());
-            }
-        }
-        Ok(())
+    pub fn marks(&self) -> MachineLimits {
+        MachineLimits::of(&self.flushed, self.host.loopback_gb_s)
     }
 
-    fn table(&self) -> String {
+    pub fn table(&self) -> String {
         let mut out = String::new();
         let machine = &self.machine;
         let memory = ByteCount(machine.memory_bytes);

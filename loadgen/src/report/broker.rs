@@ -5,9 +5,10 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 use thalweg_load::Outcome;
 
-use super::{counted, used};
-use crate::metrics::ShardsReport;
-use crate::observer::{Samples, resident_mib};
+use super::used;
+use crate::base::text::counted;
+use crate::brokers::metrics::ShardsReport;
+use crate::run::observer::{Samples, resident_mib};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
@@ -50,7 +51,11 @@ impl BrokerReport {
         // The difference is negative if threads exited, since their counts are lost.
         let switches = used(before.broker, after.broker, |it| it.context_switches as f64)
             .filter(|it| *it >= 0.0);
-        let written = used(before.disk, after.disk, |it| it.written_bytes as f64);
+        // What is still in the page cache at the end will be written, and counts for this run.
+        let written = used(before.disk, after.disk, |it| {
+            (it.written_bytes + it.unflushed_bytes) as f64
+        })
+        .map(|it| it.max(0.0));
         let flushes = used(before.disk, after.disk, |it| it.flushes as f64);
         let read = used(before.read_bytes, after.read_bytes, |it| *it as f64);
         let read = read.filter(|it| *it >= 0.0);

@@ -3,22 +3,17 @@
 use thalweg_load::{Batching, error_name};
 use thalweg_wire::ErrorCode;
 
-use super::{Report, grouped};
-use crate::failure::Failure;
+use super::Report;
+use crate::base::failure::Failure;
+use crate::base::text::grouped;
 
 /// The stall length above which a stall is reported as the cause of a missed rate.
 const STALL_MS: f64 = 1_000.0;
 
 impl Report {
-    /// Fails if the run is not valid, or missed its rate by more than `tolerance` percent, if
-    /// given.
-    pub fn check(&self, batching: Batching, tolerance: Option<f64>) -> Result<(), Failure> {
-        if !self.is_valid() {
-            return Err(format!("the run does not hold{}", self.cause()).into());
-        }
-        let (Some(kept), Some(wanted), Some(tolerance)) =
-            (self.rate_kept, self.rate_wanted, tolerance)
-        else {
+    /// Fails if the run missed its rate by more than `tolerance` percent.
+    pub fn check_rate(&self, batching: Batching, tolerance: f64) -> Result<(), Failure> {
+        let (Some(kept), Some(wanted)) = (self.rate_kept, self.rate_wanted) else {
             return Ok(());
         };
         let percent = 100.0 * kept;
@@ -39,7 +34,7 @@ impl Report {
                 self.batch_bytes
             )
         };
-        Err(Failure::missed_rate(format!(
+        Err(Failure::missed(format!(
             "the rate was missed: the clients kept {percent:.1} % of their schedule of {} \
              records/s (--rate-tolerance is {tolerance} %){advice}",
             grouped(wanted)
@@ -60,7 +55,9 @@ impl Report {
             ),
             (Some(&code), _) => format!(": the broker refused Produce: {}", error_name(code)),
             (None, Some(failure)) => format!(": {failure}"),
-            (None, None) => String::new(),
+            (None, None) => {
+                (self.ledger.not_read_back.as_ref()).map_or(String::new(), |it| format!(": {it}"))
+            }
         }
     }
 }
@@ -69,26 +66,18 @@ impl Report {
 mod tests {
     use super::*;
 
-    fn failure_of(change: impl FnOnce(&mut Report), tolerance: Option<f64>) -> Option<Failure> {
-        let mut report = Report {
-            rate_wanted: Some(2_000.0),
-            batch_bytes: 2_097_222,
-            ..Report::default()
-        };
-        report.ledger.holds = true;
-        change(&mut report);
-        report.check(Batching::Java, tolerance).err()
-    }
-
     #[test]
     fn a_rate_that_is_missed_by_more_than_the_tolerance_has_an_exit_code_of_its_own() {
-        for (kept, tolerance, exit_code) in [
-            (0.96, Some(5.0), None),
-            (0.94, Some(5.0), Some(3)),
-            (0.0, Some(100.0), None),
-            (0.1, None, None),
-        ] {
-            let failure = failure_of(|it| it.rate_kept = Some(kept), tolerance);
+        for (kept, tolerance, exit_code) in
+            [(0.96, 5.0, None), (0.94, 5.0, Some(3)), (0.0, 100.0, None)]
+        {
+            let report = Report {
+                rate_wanted: Some(2_000.0),
+                rate_kept: Some(kept),
+                ..Report::default()
+            };
+
+            let failure = report.check_rate(Batching::Java, tolerance).err();
 
             assert_eq!(failure.map(|it| it.exit_code), exit_code, "{kept}");
         }
@@ -96,11 +85,15 @@ mod tests {
 
     #[test]
     fn a_refused_batch_is_named_with_its_remedy() {
-        let failure = failure_of(|it| it.errors.extend([(10, 1)]), Some(5.0)).unwrap();
+        let mut report = Report {
+            batch_bytes: 2_097_222,
+            errors: [(10, 1)].into(),
+            ..Report::default()
+        };
+        report.ledger.holds = true;
 
-        assert_eq!(failure.exit_code, 1);
         for words in ["MESSAGE_TOO_LARGE", "max.message.bytes=2097222"] {
-            assert!(failure.message.contains(words), "{failure:?}");
+            assert!(report.cause().contains(words), "{}", report.cause());
         }
     }
 }

@@ -5,12 +5,14 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 use thalweg_base::ByteCount;
 
-use super::Report;
+use super::{Merged, Report, used};
+use crate::base::text::{counted, grouped};
 use crate::brokers::VOLUME_NOTE;
-use crate::observer::Samples;
-use crate::steady_state::SteadyState;
-use crate::targets::{Saturation, WarmUp};
-use crate::throttle::DutyCycle;
+use crate::brokers::throttle::DutyCycle;
+use crate::run::observer::Samples;
+use crate::run::saturation::Saturation;
+use crate::run::steady_state::SteadyState;
+use crate::run::warm_up::WarmUp;
 
 /// The share of steal time from which a run is marked. It is enough to determine a p99.
 const STEAL_SHARE_MARKED: f64 = 0.02;
@@ -18,6 +20,12 @@ const STEAL_SHARE_MARKED: f64 = 0.02;
 const COMPILER_SHARE_MARKED: f64 = 0.1;
 /// With less idle time than this on its CPUs, a broker's latency is mostly the wait for one.
 const IDLE_SHARE_MIN: f64 = 0.1;
+/// At full speed, a broker with this much idle time on its CPUs is not limited by them.
+const IDLE_SHARE_UNSATURATED: f64 = 1.0 / 3.0;
+/// Nor is it limited by a disk that has a request for less than this share of the time.
+const BUSY_SHARE_UNSATURATED: f64 = 0.5;
+/// A run below this share of the broker's best probe does not show what the broker can do.
+const OF_BEST_PROBE_MIN: f64 = 0.6;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Conditions {
@@ -32,6 +40,12 @@ pub struct Conditions {
     /// The CPUs on which a local broker may run, and their idle share in the measured phase.
     pub broker_cpus: Option<Vec<usize>>,
     pub idle_share: Option<f64>,
+    /// The share of the measured phase in which the broker's disk had a request.
+    #[serde(default)]
+    pub disk_busy_share: Option<f64>,
+    /// Whether the result is meant as the broker's highest rate.
+    #[serde(default)]
+    pub seeks_highest_rate: bool,
     /// The search for the number of producers, if a comparison chose it.
     pub saturation: Option<Saturation>,
     /// The `segment.bytes` that was set because the disk is too small for Kafka's default.
@@ -45,7 +59,8 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    pub(super) fn between(before: &Samples, after: &Samples) -> Self {
+    pub(super) fn between(before: &Samples, after: &Samples, seconds: f64) -> Self {
+        let busy_ms = used(before.disk, after.disk, |it| it.busy_ms as f64);
         let steal = before.steal.zip(after.steal);
         let jvm = before.jvm.as_ref().zip(after.jvm.as_ref());
         let idle = before.idle.as_ref().zip(after.idle.as_ref());
@@ -54,6 +69,7 @@ impl Conditions {
             idle_share: idle.and_then(|(before, after)| after.share_since(before)),
             steal_share: steal.and_then(|(before, after)| after.share_since(before)),
             compiler_share: jvm.and_then(|(before, after)| after.compiler_share_since(before)),
+            disk_busy_share: busy_ms.map(|it| (it / 1e3 / seconds).min(1.0)),
             throttled_node: after.throttled,
             ..Self::default()
         }
@@ -102,6 +118,33 @@ impl Report {
         (!notes.is_empty()).then(|| notes.join("; "))
     }
 
+    /// Returns why a run at full speed does not show the broker's highest rate, if it does not.
+    pub fn doubt_about_rate(&self) -> Option<String> {
+        let conditions = &self.conditions;
+        let rate = self.main_side()?.records_per_second?;
+        let best = conditions
+            .saturation
+            .as_ref()
+            .and_then(Saturation::best_rate);
+        if let Some(best) = best.filter(|it| rate < OF_BEST_PROBE_MIN * it) {
+            let (rate, best) = (grouped(rate), grouped(best));
+            return Some(format!(
+                "it ran at {rate} records/s, far below its best probe of {best}"
+            ));
+        }
+        // A cgroup holds requests back before the disk counts them.
+        let is_judged = conditions.seeks_highest_rate && !conditions.cloud_volume;
+        let (idle, busy) = (conditions.idle_share?, conditions.disk_busy_share?);
+        (is_judged && idle >= IDLE_SHARE_UNSATURATED && busy < BUSY_SHARE_UNSATURATED).then(|| {
+            format!(
+                "it was not saturated: its CPUs were idle for {:.0} % and its disk for {:.0} %; \
+                 try more --producers or --partitions",
+                100.0 * idle,
+                100.0 * (1.0 - busy)
+            )
+        })
+    }
+
     /// Returns every reason to distrust the figures of this run.
     pub fn warnings(&self) -> Vec<String> {
         [self.conditions.load_warnings(), self.round_warnings()].concat()
@@ -109,6 +152,19 @@ impl Report {
 
     fn round_warnings(&self) -> Vec<String> {
         let mut all = Vec::new();
+        if self.is_interrupted {
+            all.push(format!(
+                "interrupted after {:.1} s of measuring",
+                self.seconds
+            ));
+        }
+        if self.traffic.foreign_records > 0 {
+            let records = counted(self.traffic.foreign_records, "record");
+            all.push(format!(
+                "the load was not alone: {records} of other writers skipped"
+            ));
+        }
+        all.extend(self.merged.as_ref().and_then(Merged::warning));
         all.extend(self.overload().map(|it| it.to_string()));
         let steal = self.conditions.steal_share;
         if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {
@@ -142,7 +198,7 @@ impl Report {
 pub fn warnings_of<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Vec<String> {
     let mut all = Vec::new();
     for report in reports {
-        let load = format!("{} on {}", report.name, report.broker_name);
+        let load = format!("{} on {}", report.load(), report.broker_name);
         for warning in report.conditions.load_warnings() {
             let warning = format!("{load}: {warning}");
             if !all.contains(&warning) {

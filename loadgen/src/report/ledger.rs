@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 use thalweg_load::{GroupOutcome, Outcome, Verdict};
 
-use super::{counted, grouped};
+use crate::base::text::{counted, grouped};
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct LedgerReport {
@@ -14,7 +14,7 @@ pub struct LedgerReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_read_back: Option<String>,
     #[serde(flatten)]
-    verdict: Verdict,
+    pub verdict: Verdict,
 }
 
 /// The verification result of one consumer group.

@@ -4,8 +4,8 @@ use serde_json::Value;
 use thalweg_load::Outcome;
 
 use super::{Report, warnings_of};
-use crate::observer::Samples;
-use crate::process::DiskSample;
+use crate::run::observer::Samples;
+use thalweg_load::process::DiskSample;
 
 /// Returns the outcome of a ten-second run that lost `lost` records.
 fn outcome(lost: u64) -> Outcome {
@@ -31,8 +31,8 @@ fn outcome(lost: u64) -> Outcome {
 
 fn sampled() -> (Samples, Samples) {
     let sample = || Samples {
-        broker: crate::process::ProcessSample::of_self(),
-        client: crate::process::ProcessSample::of_self(),
+        broker: thalweg_load::process::ProcessSample::of_self(),
+        client: thalweg_load::process::ProcessSample::of_self(),
         ..Samples::default()
     };
     (sample(), sample())
@@ -232,7 +232,7 @@ fn steal_time_marks_its_round_and_small_segments_are_named_once() {
 #[test]
 fn a_throttled_node_is_in_the_table_the_captions_and_the_json() {
     let (before, mut after) = sampled();
-    after.throttled = crate::throttle::DutyCycle::parse("90/110").ok();
+    after.throttled = crate::brokers::throttle::DutyCycle::parse("90/110").ok();
 
     let report = Report::new("load", "broker", &outcome(0), (before, after));
 
@@ -241,4 +241,21 @@ fn a_throttled_node_is_in_the_table_the_captions_and_the_json() {
     assert!(super::with_cluster_note("load", [&report]).contains(note));
     let json = serde_json::to_value(&report).unwrap();
     assert_eq!(json["conditions"]["throttled_node"]["period_ms"], 110);
+}
+
+#[test]
+fn bytes_written_include_what_the_page_cache_has_gained() {
+    let sample = |written_bytes, unflushed_bytes| Samples {
+        disk: Some(DiskSample {
+            written_bytes,
+            unflushed_bytes,
+            ..DiskSample::default()
+        }),
+        ..Samples::default()
+    };
+    let samples = (sample(0, 300_000), sample(400_000, 900_000));
+
+    let report = Report::new("a run", "kafka", &outcome(0), samples);
+
+    assert_eq!(report.broker.disk_bytes_per_byte, Some(1.0));
 }

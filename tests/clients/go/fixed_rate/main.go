@@ -2,7 +2,7 @@
 //
 //	loadgen versus --preset pipeline --client-program fixed_rate --data-dir DIR
 //
-// loadgen/src/java/protocol.rs describes the arguments, the phases and the output.
+// loadgen/src/run/java/protocol.rs describes the arguments, the phases and the output.
 package main
 
 import (
