@@ -141,6 +141,8 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "yaml" if block.text.contains("scrape_configs") => {}
             // tests/nodes/metrics_pipeline.py runs the OpenTelemetry Collector with it.
             "yaml" if block.text.contains("exporters:") => {}
+            // tests/nodes/benchmarker.py runs the command of the indexed Job.
+            "yaml" if block.text.contains("completionMode") => {}
             // The end of the demo's recorded output.
             "text" if include_str!("readme/demo.txt").ends_with(&block.text) => {}
             "json" if serde_json::from_str::<serde_json::Value>(&block.text).is_ok() => {}
@@ -302,7 +304,7 @@ fn inline_commands_use_only_valid_arguments() {
     let commands = lines.iter().flat_map(|line| line.split(['&', '|', '>']));
 
     for span in spans(&text).iter().map(String::as_str).chain(commands) {
-        let args: Vec<&str> = span.split_whitespace().collect();
+        let args = Vec::from_iter(span.split_whitespace().map(|it| it.trim_matches('\'')));
         match args[..] {
             ["thalweg", _, ..] => check_args(THALWEG, &args[1..]),
             ["loadgen", _, ..] => check_args(&loadgen, &args[1..]),

@@ -9,6 +9,19 @@ step instruction_guard ci   60 shared valgrind 'the same in the build of the tes
 step own_workload ci        60 shared python3 'a workload file works in each command of loadgen, with HTML reports'
 step slow_broker  rotating 120 alone python3,java "behind a slow broker, loadgen's requests grow as those of Apache's producer do"
 step cross_check  rotating 180 alone python3,java,go 'three clients run the pipeline on Thalweg and on Kafka'
+step benchmarker  rotating 180 shared python,java,unshare "loadgen's variants, gate, traffic and parts work on Thalweg and on Kafka"
+step benchmarker_figures long 600 last python,java,unshare "loadgen's gate, parts and bursts give the right figures"
+
+step_benchmarker() { ask_loadgen; }
+
+step_benchmarker_figures() { ask_loadgen --figures; }
+
+ask_loadgen() { # options
+    local jars
+    jars=$("$TARGET/tests/loadgen" kafka fetch) &&
+        timeout -k 9 1200 "$CACHE/venv/bin/python" -B tests/nodes/benchmarker.py \
+            "$TARGET/tests/thalweg" "$SCRATCH" "$TARGET/tests/loadgen" "$jars" "$@"
+}
 
 step_own_workload() { try_loadgen own_workload; }
 

@@ -25,8 +25,8 @@ on_change 'src/schema' decoding
 on_change 'src/schema/protobuf/otlp.rs src/docs/metrics-pipeline.md' metrics_pipeline
 on_change 'src/cli/monitoring src/shard/metrics' prometheus
 on_change 'src/glommio' glommio
-on_change 'src/load loadgen/src' slow_broker plug presets results_page
-on_change 'loadgen/cross* loadgen/src/java tests/clients/go/fixed_rate' cross_check
+on_change 'src/load loadgen/src' benchmarker slow_broker plug presets results_page
+on_change 'loadgen/cross* loadgen/src/run/java tests/clients/go/fixed_rate' cross_check
 on_change 'Cargo.toml Cargo.lock' crates instructions
 on_change 'tuning/packages tuning/thalweg.service tests/installed' installed
 on_change 'tuning/Dockerfile tuning/image tests/engine' podman testcontainers

@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_of_a_cluster_are_added_up_and_their_shards_told_apart() {
+    fn the_nodes_of_a_cluster_are_added_up_and_each_stall_names_its_node() {
         let urls = [2, 4].map(|load| stub(vec![ok(&page(0)), ok(&page(load))]));
 
         let [before, after] = [(); 2].map(|()| MetricsSample::of_all(&urls).unwrap());

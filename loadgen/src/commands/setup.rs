@@ -28,13 +28,13 @@ pub struct Setup {
 impl Setup {
     /// Returns the flags, completed by the workload file and then by `preset`.
     pub fn merged(&mut self, preset: Settings) -> Result<Settings, String> {
-        let mut own = self.settings.clone();
+        let mut settings = self.settings.clone();
         if let Some(file) = &self.file {
-            own = own.or(Settings::from_file(file)?);
+            settings = settings.or(Settings::from_file(file)?);
         }
-        self.field.default_replicas(&mut own);
-        self.field.keeps_producers = own.producers.is_some();
-        Ok(own.or(preset))
+        self.field.default_replicas(&mut settings);
+        self.field.keeps_producers = settings.producers.is_some();
+        Ok(settings.or(preset))
     }
 
     /// Checks the brokers and the output files before a broker is started.

@@ -97,7 +97,7 @@ impl Target {
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
-                // A killed node cannot be scraped, and starts to count anew.
+                // A killed node cannot be scraped, and its counters restart.
                 metrics: match kills.kill_every {
                     None => nodes.metrics().into_iter().map(MetricsUrl::at).collect(),
                     Some(_) => Vec::new(),

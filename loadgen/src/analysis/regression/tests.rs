@@ -34,7 +34,7 @@ fn a_regression_is_beyond_both_the_limit_and_the_noise() {
 }
 
 #[test]
-fn noise_seldom_raises_an_alarm_and_hides_no_fifth_of_a_steady_figure() {
+fn noise_rarely_raises_an_alarm_and_hides_no_fifth_of_a_steady_figure() {
     let mut random = Random::with_seed(1);
     let mut alarms = |factor: f64, noise: f64| {
         let mut draw = |mean: f64| {
