@@ -185,6 +185,9 @@ impl<'a> RunDriver<'a> {
         let elapsed = Duration::from_nanos(shared.now_ns());
         let last = EndOffsets::request(&job);
         observer.measuring_ends();
+        self.take_recent(true);
+        // A shorter rest has too few latencies for a p99.
+        self.end_second(elapsed, PACE_EVERY / 4, observer);
         let [first, last] = [first, last].map(|it| it?.wait());
         self.outcome.offsets_measured = first.zip(last).map(|it| it.0..it.1);
         self.outcome.elapsed = elapsed.saturating_sub(self.measuring_since);
@@ -231,11 +234,11 @@ impl<'a> RunDriver<'a> {
         }
     }
 
-    /// Reports the latencies of the current second if it is over, and records its p99.
-    fn end_second(&mut self, now: Duration, observer: &mut dyn Observer) {
+    /// Reports the latencies of the current second if it has lasted `least`, and records its p99.
+    fn end_second(&mut self, now: Duration, least: Duration, observer: &mut dyn Observer) {
         let since = self.second_since.max(self.measuring_since);
         let is_empty = self.acknowledged.is_empty() && self.received.is_empty();
-        if now.saturating_sub(since) < PACE_EVERY || is_empty {
+        if now.saturating_sub(since) < least || is_empty {
             return;
         }
         let timed = match self.job.plan.workload {
@@ -253,13 +256,24 @@ impl<'a> RunDriver<'a> {
         self.second_since = now;
     }
 
-    fn tick(&mut self, observer: &mut dyn Observer, now_ns: u64) {
+    /// Takes the producers' and the consumers' new latencies, and adds them to the current second
+    /// if they are measured.
+    fn take_recent(&mut self, is_measured: bool) -> (Option<Latencies>, Option<Latencies>) {
         let shared = self.job.shared;
         let (produced, consumed) = (shared.produced.take_recent(), shared.consumed.take_recent());
-        if shared.phase() == Phase::Measure {
+        if is_measured {
             produced.iter().for_each(|it| self.acknowledged.add(it));
             consumed.iter().for_each(|it| self.received.add(it));
-            self.end_second(Duration::from_nanos(now_ns), observer);
+        }
+        (produced, consumed)
+    }
+
+    fn tick(&mut self, observer: &mut dyn Observer, now_ns: u64) {
+        let shared = self.job.shared;
+        let is_measuring = shared.phase() == Phase::Measure;
+        let (produced, consumed) = self.take_recent(is_measuring);
+        if is_measuring {
+            self.end_second(Duration::from_nanos(now_ns), PACE_EVERY, observer);
         }
         observer.records_sampled(&shared.consumed.take_sampled());
         let recent = consumed.or(produced);

@@ -140,6 +140,8 @@ def traffic(broker: Broker) -> None:
         assert group["holds"] and group["read"] >= report["ledger"]["acknowledged"] > 0, report
 
     assert bursts["traffic"]["drains_us"], bursts["traffic"]
+    assert bursts["produced"]["silence_ms_max"] is None, "the pauses between bursts are no stall"
+    assert bursts["timeline"]["p99_us"][-1][0] > 1.5, bursts["timeline"]
     assert bursts["traffic"]["hottest_partition_share"] > 0.35, bursts["traffic"]
     assert bursts["timeline"]["consumed_p99_us"] and bursts["timeline"]["p99_us"], bursts
     transactions = copied["traffic"]["transactions"]

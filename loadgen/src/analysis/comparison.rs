@@ -113,10 +113,11 @@ impl Comparison {
 
     /// Returns every reason to distrust the figures.
     pub fn warnings(&self) -> Vec<String> {
-        let mut all = warnings_of(self.brokers.iter().flat_map(BrokerRuns::reports));
-        if self.brokers.len() > 1 {
-            all.extend(self.names().filter_map(|it| self.obstacle_to_ratio(it)));
-        }
+        let compared = self.names().filter(|_| self.brokers.len() > 1);
+        let mut all = Vec::from_iter(compared.filter_map(|it| self.obstacle_to_ratio(it)));
+        all.extend(warnings_of(
+            self.brokers.iter().flat_map(BrokerRuns::reports),
+        ));
         if self.slow_floors > 0 {
             all.push(format!(
                 "a broker was faster than {} of the bare writers, which are not shown as floors",

@@ -109,7 +109,13 @@ fn overlap(parts: &[Found]) -> Merged {
         machines: machines.collect(),
         overlap: lengths.map_or(0.0, |(common, whole)| (common / whole).max(0.0)),
         is_by_clocks,
+        warnings: parts.iter().flat_map(warnings).collect(),
     }
+}
+
+fn warnings((_, report, part): &Found) -> Vec<String> {
+    let all = report.warnings().into_iter();
+    all.map(|it| format!("part {}: {it}", part.index)).collect()
 }
 
 fn outcome_of(parts: &[Found]) -> Outcome {
@@ -144,6 +150,7 @@ fn outcome_of(parts: &[Found]) -> Outcome {
             report.consumed.as_ref(),
             &part.consumed_ns,
         );
+        (outcome.produced.slips).add(&Latencies::from_buckets(&part.slip_ns));
         let (sum, ledger) = (&mut outcome.verdict, &report.ledger.verdict);
         sum.acknowledged += ledger.acknowledged;
         sum.read += ledger.read;

@@ -139,7 +139,7 @@ impl Regressions {
 
 /// Returns whether a figure that is `worse_by` percent worse is a regression, and the verdict.
 fn judge(worse_by: f64, differs: Option<bool>, limit: Option<&Limit>) -> (bool, String) {
-    let doubt = differs.map_or(", by a single run without a spread", |_| "");
+    let doubt = differs.map_or(", by too few rounds to know the noise", |_| "");
     let (is_regression, verdict) = match limit.map(|it| it.percent) {
         _ if differs == Some(false) => (false, "within noise".to_owned()),
         _ if worse_by <= 0.0 => (false, "not worse".to_owned()),

@@ -2,7 +2,7 @@
 
 use super::comparison::{Comparison, by_variant};
 use super::figures::Measure;
-use crate::base::statistics::{Spread, differs};
+use crate::base::statistics::{ROUNDS_MIN, Spread, differs};
 use crate::base::table::{Cell, Table};
 use crate::report::{Report, brokers_of};
 
@@ -91,7 +91,9 @@ impl<'a> Variants<'a> {
     fn notes(&self) -> Vec<String> {
         let rounds = self.all.iter().map(|it| it.1.rounds()).max().unwrap_or(0);
         let method = match rounds {
-            ..=1 => "With one round the noise is unknown (?): use --repeats 3 or more.".to_owned(),
+            ..ROUNDS_MIN => {
+                format!("The noise is unknown (?): use --repeats {ROUNDS_MIN} or more.")
+            }
             _ => format!("Each figure is the median of {rounds} rounds, with their range below."),
         };
         let meaning = self.latency_meaning.join(", or ");
@@ -194,10 +196,10 @@ mod tests {
     #[test]
     fn each_variant_has_the_ratio_of_its_brokers() {
         let column = p99s(&[
-            variant("x", "a", &[1e3, 1.1e3]),
-            variant("y", "a", &[2e3, 3e3]),
-            variant("x", "b", &[4e3, 4.4e3]),
-            variant("y", "b", &[2e3, 3e3]),
+            variant("x", "a", &[1e3, 1.1e3, 1e3]),
+            variant("y", "a", &[2e3, 3e3, 2e3]),
+            variant("x", "b", &[4e3, 4.4e3, 4e3]),
+            variant("y", "b", &[2e3, 3e3, 2e3]),
         ]);
 
         assert_eq!(

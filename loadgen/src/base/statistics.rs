@@ -77,17 +77,19 @@ impl Spread {
     }
 }
 
+/// Two rounds against two are apart by chance in one case of three.
+pub const ROUNDS_MIN: usize = 3;
 /// The normal distribution's one-sided bound for a probability of 2 %.
 const Z_SIGNIFICANT: f64 = 2.05;
 
 /// Returns whether the runs of two settings differ by more than their noise, or `None` if either
-/// has a single run, whose noise is unknown.
+/// has too few runs to show its noise.
 ///
 /// The ranks must differ by the Mann-Whitney test, which one outlier does not decide. With three
 /// runs each, that means that their ranges do not overlap. The medians must also be further apart
 /// than both interquartile ranges together. Chance then passes about once in a hundred times.
 pub fn differs(one: &[f64], other: &[f64]) -> Option<bool> {
-    if one.len() < 2 || other.len() < 2 {
+    if one.len().min(other.len()) < ROUNDS_MIN {
         return None;
     }
     let pairs = || one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
@@ -122,6 +124,6 @@ mod tests {
         assert_eq!(differs(&three, &[12.1, 12.2, 19.0]), Some(false));
         assert_eq!(differs(&[5.0; 3], &[5.0; 3]), Some(false));
         assert_eq!(differs(&five, &[10.25, 12.0, 12.1, 12.2, 99.0]), Some(true));
-        assert_eq!(differs(&three, &[99.0]), None);
+        assert_eq!(differs(&three, &[99.0, 99.0]), None);
     }
 }

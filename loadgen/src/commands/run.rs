@@ -18,7 +18,7 @@ use crate::brokers::external::first_responsive;
 use crate::brokers::identity::Identity;
 use crate::brokers::local::LocalBroker;
 use crate::experiment::measure::{measure, measure_with};
-use crate::experiment::rounds::{Experiment, Participant, Runs};
+use crate::experiment::rounds::{Experiment, INTERRUPTED, Participant, Runs};
 use crate::limits::{Baseline, MachineLimits, Measured};
 use crate::render::files::write_with;
 use crate::render::session::Subject;
@@ -133,7 +133,13 @@ impl RunArguments {
             runs.outcomes.push(outcome);
             Ok(report)
         };
-        let finding = search.run(|text| output.show(text), step)?;
+        let Some(finding) = search.run(|text| output.show(text), step) else {
+            for report in &mut runs.reports {
+                report.variant = Some(report.name.replace('-', "="));
+            }
+            runs.failures = vec![INTERRUPTED.to_owned()];
+            return self.conclusion.of_load(&runs, None, None);
+        };
         // The steps have already shown each overload.
         for warning in warnings_of(runs.reports.iter().filter(|it| it.overload().is_none())) {
             output.show(&format!("warning: {warning}\n"));
@@ -219,10 +225,13 @@ impl OnlyBroker<'_> {
             let (report, _) = measure("probe", &self.name, &plan, connector, local)?;
             report.produced_rate()
         })?;
-        if let Some(late) =
-            (flags.start_at).and_then(|it| SystemTime::now().duration_since(it).ok())
+        match flags
+            .start_at
+            .map(|it| it.duration_since(SystemTime::now()))
         {
-            eprintln!("loadgen: --start-at was {:.1} s ago", late.as_secs_f64());
+            Some(Ok(wait)) => eprintln!("loadgen: the load begins in {} s", wait.as_secs()),
+            Some(Err(late)) => eprintln!("loadgen: --start-at was {:.1?} ago", late.duration()),
+            None => {}
         }
         let plan = Plan {
             keep_topic: flags.keep_topic,

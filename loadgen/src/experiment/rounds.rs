@@ -12,6 +12,9 @@ use crate::report::Report;
 use crate::workload::settings::Settings;
 use crate::workload::variation::Variant;
 
+/// The failure of an experiment that has ended early, so that no reader takes it for complete.
+pub const INTERRUPTED: &str = "the command was interrupted";
+
 /// A broker that takes runs.
 pub trait Participant {
     fn name(&self) -> &str;
@@ -84,6 +87,8 @@ impl<'a> Experiment<'a> {
                 Err(error) => runs.failures.push(error),
             }
         }
+        runs.failures
+            .extend(is_interrupted().then(|| INTERRUPTED.to_owned()));
         let mut all = Vec::from_iter(runs.reports.into_iter().zip(runs.outcomes));
         all.sort_by_key(|run| brokers.iter().position(|it| it.name() == run.0.broker_name));
         (runs.reports, runs.outcomes) = all.into_iter().unzip();

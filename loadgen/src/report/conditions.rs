@@ -164,7 +164,7 @@ impl Report {
                 "the load was not alone: {records} of other writers skipped"
             ));
         }
-        all.extend(self.merged.as_ref().and_then(Merged::warning));
+        all.extend(self.merged.iter().flat_map(Merged::warnings));
         all.extend(self.overload().map(|it| it.to_string()));
         let steal = self.conditions.steal_share;
         if let Some(share) = steal.filter(|it| *it >= STEAL_SHARE_MARKED) {

@@ -57,7 +57,7 @@ impl Document {
     pub fn check(&self) -> Result<(), String> {
         let name = &self.name;
         if let Some(trouble) = self.troubles.first() {
-            return Err(format!("{name}: a run failed: {trouble}"));
+            return Err(format!("{name} is incomplete: {trouble}"));
         }
         for report in &self.reports {
             if !report.is_valid() {

@@ -178,7 +178,7 @@ impl Report {
         let seconds = outcome.elapsed.as_secs_f64().max(1e-9);
         let holds = outcome.holds();
         let side = |it: &Side| {
-            (it.requests > 0 || it.records > 0).then(|| SideReport::new(it, seconds, holds))
+            (it.requests > 0 || it.records > 0).then(|| SideReport::new(it, outcome, seconds))
         };
         // Count data only once: the bytes produced, or else the bytes consumed.
         let moved = match outcome.produced.bytes {
@@ -388,21 +388,25 @@ pub fn with_cluster_note<'a>(
 }
 
 impl SideReport {
-    fn new(side: &Side, seconds: f64, holds: bool) -> Self {
+    fn new(side: &Side, outcome: &Outcome, seconds: f64) -> Self {
         let counts = Self {
             records: side.records,
             requests: side.requests,
             ..Self::default()
         };
-        if !holds {
+        if !outcome.holds() {
             return counts;
         }
+        // Between bursts nothing is awaited, and only whole periods have the load's rate.
+        let has_bursts = !outcome.drains.is_empty();
+        let has_rate = !(has_bursts && outcome.is_interrupted);
         Self {
-            records_per_second: Some(side.records as f64 / seconds),
-            megabytes_per_second: Some(side.bytes as f64 / 1e6 / seconds),
+            records_per_second: has_rate.then_some(side.records as f64 / seconds),
+            megabytes_per_second: has_rate.then_some(side.bytes as f64 / 1e6 / seconds),
             latency_us: Some(Percentiles::of(&side.latencies)),
             slip_us: (!side.slips.is_empty()).then(|| Percentiles::of(&side.slips)),
-            silence_ms_max: (side.requests > 0).then(|| side.silence_ns_max as f64 / 1e6),
+            silence_ms_max: (side.requests > 0 && !has_bursts)
+                .then(|| side.silence_ns_max as f64 / 1e6),
             repeated: side.repeated,
             overdue: side.overdue,
             before_us: (!side.before.is_empty()).then(|| Percentiles::of(&side.before)),

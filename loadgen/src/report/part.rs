@@ -25,6 +25,7 @@ pub struct PartReport {
     pub partition_records: Vec<u64>,
     pub produced_ns: Buckets,
     pub consumed_ns: Buckets,
+    pub slip_ns: Buckets,
     pub commit_ns: Buckets,
 }
 
@@ -37,6 +38,8 @@ pub struct Merged {
     pub overlap: f64,
     /// Whether the overlap relies on the machines' clocks, and not on the broker's offsets.
     pub is_by_clocks: bool,
+    /// The warnings of each part, with its number.
+    pub warnings: Vec<String>,
 }
 
 impl PartReport {
@@ -53,6 +56,7 @@ impl PartReport {
             partition_records: outcome.partition_records.clone(),
             produced_ns: outcome.produced.latencies.buckets(),
             consumed_ns: outcome.consumed.latencies.buckets(),
+            slip_ns: outcome.produced.slips.buckets(),
             commit_ns: commits.map_or(Vec::new(), |it| it.commit_latencies.buckets()),
         }
     }
@@ -76,11 +80,12 @@ impl Merged {
         format!("{parts}, whose measurements overlap by {percent:.1} % according to {by}")
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
-        (self.overlap < OVERLAP_MIN).then(|| {
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let overlap = (self.overlap < OVERLAP_MIN).then(|| {
             "the parts overlap too little for a common rate: give all the same --start-at, with \
              time for their setup, and measure for longer than their clocks differ"
                 .to_owned()
-        })
+        });
+        overlap.into_iter().chain(self.warnings.clone()).collect()
     }
 }

@@ -79,7 +79,9 @@ impl TrafficReport {
                 out,
                 "  transactions   {committed} committed, {aborted} aborted"
             );
-            let _ = writeln!(out, "    commit takes {}", it.commit_latency_us.line());
+            if it.committed > 0 {
+                let _ = writeln!(out, "    commit takes {}", it.commit_latency_us.line());
+            }
         }
     }
 }

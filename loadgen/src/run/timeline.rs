@@ -90,8 +90,7 @@ impl TimelineRecorder {
     ) {
         self.timeline.p99_us.push(point(at, latencies));
         let empty = || Latencies::new_from(latencies);
-        // All histograms of a run have the same bounds, so adding cannot fail.
-        let _ = self.pending.get_or_insert_with(empty).add(latencies);
+        self.pending.get_or_insert_with(empty).add(latencies);
         let index = |at: Duration| at.as_nanos() / self.interval.as_nanos();
         let has_ended = index(at) > index(self.recorded);
         self.recorded = at;

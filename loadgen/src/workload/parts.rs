@@ -19,7 +19,7 @@ pub fn parse_part(text: &str) -> Result<Part, String> {
     }
 }
 
-/// Parses seconds since 1970, a date and time, or the next occurrence of a time of day.
+/// Parses seconds since 1970, a date and time, or the nearest occurrence of a time of day.
 pub fn parse_start(text: &str) -> Result<SystemTime, String> {
     SystemTime::try_from(start_after(text, Timestamp::now())?).map_err(|it| it.to_string())
 }
@@ -31,13 +31,13 @@ fn start_after(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let start = (text.parse().ok())
         .and_then(|seconds| Timestamp::from_second(seconds).ok())
         .or_else(|| text.parse().ok())
-        .or_else(|| occurrences.find(|it| *it >= earliest))
+        .or_else(|| occurrences.find(|it| *it >= now - DAY / 2))
         .ok_or(
             "expected a time with its offset, such as 12:00:00Z or 2027-01-08T13:00:00+01:00, or \
              seconds since 1970",
         )?;
     if start < earliest || start > now + DAY {
-        return Err(format!("{start} is not within the next 24 hours"));
+        return Err(format!("{start} is past, or more than a day ahead"));
     }
     Ok(start)
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_of_day_is_its_next_occurrence_unless_it_has_just_passed() {
+    fn a_time_of_day_is_its_nearest_occurrence_and_may_just_have_passed() {
         let now = "2027-01-08T23:58:00Z".parse().unwrap();
         let start = |text| start_after(text, now).map(|it| it.to_string());
 
@@ -80,7 +80,14 @@ mod tests {
         ] {
             assert_eq!(start(text).as_deref(), Ok(expected), "{text}");
         }
-        for wrong in ["12:00:00", "60", "2028-01-01T00:00:00Z", "soon", ""] {
+        for wrong in [
+            "12:00:00",
+            "20:00:00Z",
+            "60",
+            "2028-01-01T00:00:00Z",
+            "soon",
+            "",
+        ] {
             assert!(start(wrong).is_err(), "{wrong}");
         }
     }

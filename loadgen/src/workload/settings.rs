@@ -187,7 +187,7 @@ pub struct Settings {
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub idempotent: Option<bool>,
     /// Send in transactions, and commit them at this interval, such as 100ms; consumers then read
-    /// committed records
+    /// committed records. 0 is for none
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     #[serde(deserialize_with = "seconds_in_toml")]
     pub transaction_every: Option<f64>,
@@ -202,7 +202,7 @@ pub struct Settings {
     #[arg(long, conflicts_with = "rate")]
     pub load: Option<f64>,
     /// With --rate: all records of each such period are due at its start, and their latency counts
-    /// from then
+    /// from then. 0 is for an even rate
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     #[serde(deserialize_with = "seconds_in_toml")]
     pub burst_every: Option<f64>,

@@ -211,6 +211,18 @@ mod tests {
     }
 
     #[test]
+    fn bursts_and_transactions_can_be_compared_with_their_absence() {
+        let varied = ["burst-every=0,1s", "transaction-every=0,1s"];
+
+        let all = variants("--rate 1k --burst-spread 0.1 --abort-every 5", &varied).unwrap();
+
+        let plans = all.iter().map(|it| it.settings.offline_plan());
+        let seen = plans.map(|it| (it.burst.is_some(), it.transaction.is_some()));
+        let expected = [(false, false), (false, true), (true, false), (true, true)];
+        assert_eq!(Vec::from_iter(seen), expected);
+    }
+
+    #[test]
     fn values_may_have_commas_and_a_varied_config_keeps_the_others() {
         let sizes = variants("", &["record-bytes=100:9,1k:1;200"]).unwrap();
         let configs = variants("--configs a=1,b=2", &["configs=b=3,b=4"]).unwrap();

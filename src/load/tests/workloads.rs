@@ -422,10 +422,8 @@ fn the_latencies_of_each_second_are_reported_apart_for_producers_and_consumers()
     seconds.0.retain(|it| *it > 0);
     assert!(!seconds.0.is_empty() && seconds.0.len() == outcome.pace.len());
     assert!((1..=outcome.consumed.latencies.len()).contains(&seconds.1));
-    let (last, _) = outcome.pace[outcome.pace.len() - 1];
-    let (_, produced, _) = outcome.samples.iter().find(|it| it.0 == last).unwrap();
     assert!(
-        seconds.0.iter().sum::<u64>() <= *produced,
+        seconds.0.iter().sum::<u64>() <= outcome.verdict.acknowledged,
         "{:?}",
         seconds.0
     );

@@ -44,7 +44,11 @@ fn last(parts: &mut [Report]) -> &mut PartReport {
 
 #[test]
 fn histograms_rates_and_ledgers_are_added_whatever_the_clocks_say() {
-    let report = merged(|parts| parts.reverse()).unwrap();
+    let report = merged(|parts| {
+        parts[1].conditions.steal_share = Some(0.08);
+        parts.reverse();
+    })
+    .unwrap();
 
     let latency = report.latency().unwrap();
     assert_eq!(
@@ -53,6 +57,10 @@ fn histograms_rates_and_ledgers_are_added_whatever_the_clocks_say() {
     );
     assert_eq!(report.produced_rate(), Ok(3_000.0));
     assert_eq!(report.ledger.verdict.acknowledged, 30_000);
+    assert_eq!(
+        report.warnings(),
+        ["part 2: 8 % of CPU time was steal time"]
+    );
     let overlap = "3, whose measurements overlap by 100.0 % according to the broker's offsets";
     assert!(report.table().contains(overlap), "{}", report.table());
 }

@@ -86,11 +86,12 @@ impl SearchArguments {
 
 impl Search {
     /// Calls `measure` with one rate after the other, and prints each step and the result.
+    /// Returns `None` if the command is interrupted.
     pub fn run(
         mut self,
         show: impl Fn(&str),
         mut measure: impl FnMut(u64) -> Result<Report, String>,
-    ) -> Result<Finding, Failure> {
+    ) -> Option<Finding> {
         let limit = time(self.p99_max_us);
         show(&format!(
             "searching for the highest rate with a p99 of {limit}, in at most {STEPS_MAX} runs\n"
@@ -99,7 +100,7 @@ impl Search {
         while let Some(rate) = self.rates.next_rate() {
             let measured = measure(rate);
             if is_interrupted() {
-                return Err(Failure::interrupted());
+                return None;
             }
             let step = match measured {
                 Ok(report) => SearchStep::of(rate, &report, self.p99_max_us),
@@ -120,7 +121,7 @@ impl Search {
             finding.headline(),
             finding.explanation()
         ));
-        Ok(finding)
+        Some(finding)
     }
 }
 

@@ -8,7 +8,15 @@ use crate::workload::settings::Entries;
 
 /// Describes the load by the settings that all runs had.
 pub fn describe(settings: &Entries, reports: &[Report]) -> String {
-    let number = |key: &str| settings.get(key).and_then(Value::as_f64);
+    if reports.is_empty() {
+        return "Nothing was measured.".to_owned();
+    }
+    let number = |key: &str| {
+        settings
+            .get(key)
+            .and_then(Value::as_f64)
+            .filter(|it| *it != 0.0)
+    };
     let text = |key: &str| settings.get(key).map(text_of).filter(|it| it != "none");
     let count = |key, noun| number(key).map(|it| counted(it as u64, noun));
     let is_open = reports.iter().any(|it| it.rate_wanted.is_some());
@@ -33,6 +41,7 @@ pub fn describe(settings: &Entries, reports: &[Report]) -> String {
         count("producers", "producer"),
         number("transaction-every").map(|it| format!("a transaction every {it} s")),
         readers.map(|(groups, consumers)| format!("read by {groups} of {consumers}")),
+        number("rejoin-every").map(|it| format!("one of which rejoins every {it} s")),
     ];
     let load = Vec::from_iter(clauses.into_iter().flatten()).join(", ");
     let seconds = reports.iter().map(|it| it.seconds).fold(0.0, f64::max);

@@ -18,6 +18,9 @@ use crate::render::session::{Session, Subject};
 use crate::report::{Report, brokers_of, distinct, warnings_of};
 use markup::Html;
 
+/// Further warnings are folded, so that the results stay near the top.
+const WARNINGS_SHOWN: usize = 4;
+
 /// Returns the report of a command.
 pub fn page(session: &Session<'_>, subject: Subject<'_>) -> Result<String, String> {
     let mut html = begin(&title(session.reports, subject));
@@ -118,8 +121,17 @@ fn write_warnings(html: &mut Html, warnings: &[String]) {
         return;
     }
     html.markup("<section class=\"warnings\"><h2>Warnings</h2><ul>");
-    for warning in warnings {
+    for (at, warning) in warnings.iter().enumerate() {
+        if at == WARNINGS_SHOWN {
+            html.markup("</ul><details>");
+            html.element("summary", &format!("{} more", warnings.len() - at));
+            html.markup("<ul>");
+        }
         html.element("li", warning);
     }
-    html.markup("</ul></section>\n");
+    html.markup("</ul>");
+    if warnings.len() > WARNINGS_SHOWN {
+        html.markup("</details>");
+    }
+    html.markup("</section>\n");
 }

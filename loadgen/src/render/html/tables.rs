@@ -118,7 +118,8 @@ fn rounds(html: &mut Html, reports: &[Report], comparison: &Comparison) {
 
 fn write_notes(html: &mut Html, has_consumers: bool, rounds: usize) {
     if has_consumers {
-        let note = "The consumed rates, which the charts show too, are sums over all groups.";
+        let note = "The consumed rates, which the charts show too, are sums over all groups, and \
+                    include what is read again after a rebalance.";
         html.element("p class=\"note\"", note);
     }
     if rounds > 1 {

@@ -102,7 +102,7 @@ impl Settings {
             _ if self.group_protocol.is_some() && !merged.offline_plan().joins => {
                 "--group-protocol is for groups: use --workload both or consume, without --assign"
             }
-            _ if merged.transaction_every.is_some()
+            _ if merged.transaction_every > Some(0.0)
                 && (self.acks == Some(1) || self.idempotent == Some(false)) =>
             {
                 "transactions need acks=all and idempotence"

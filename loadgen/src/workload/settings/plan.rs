@@ -149,7 +149,8 @@ impl Settings {
 
     /// Sets `acks`, idempotence and transactions as real clients would have them.
     fn with_guarantees(&self, plan: Plan) -> Plan {
-        let has_transactions = self.transaction_every.is_some();
+        let transaction = self.transaction_every.filter(|it| *it > 0.0);
+        let has_transactions = transaction.is_some();
         let wants_all = plan.replicas > 1 || has_transactions;
         let acks = self
             .acks
@@ -158,8 +159,10 @@ impl Settings {
         Plan {
             acks,
             idempotent: self.idempotent.unwrap_or(wants_all && acks == -1),
-            transaction: self.transaction_every.map(Duration::from_secs_f64),
-            abort_every: self.abort_every,
+            transaction: transaction.map(Duration::from_secs_f64),
+            abort_every: self
+                .abort_every
+                .filter(|_| self.transaction_every != Some(0.0)),
             replicas_are_given: self.replicas.is_some(),
             configs: self.topic_configs(),
             default_configs: self.default_configs(plan.replicas),
@@ -169,7 +172,7 @@ impl Settings {
 
     fn with_traffic(&self, plan: Plan) -> Plan {
         Plan {
-            burst: self.burst_every.map(|every| Burst {
+            burst: self.burst_every.filter(|it| *it > 0.0).map(|every| Burst {
                 every: Duration::from_secs_f64(every),
                 spread: Duration::from_secs_f64(self.burst_spread.unwrap_or(0.0)),
             }),
