@@ -22,7 +22,8 @@ module.exports = {
     await tab.shows(/0 topics · 0 partitions · 0 groups[^]*No topics to show[^]*No groups to show/);
     assert.doesNotMatch(await tab.text(), SECRETS);
     const views = { topics: "No topics to show", groups: "No groups to show" };
-    for (const page of ["cluster", "clients", "latency", "security"]) views[page] = "No permission";
+    for (const page of ["cluster", "clients", "clients/checkout", "latency", "security"])
+      views[page] = "No permission";
     for (const [page, expected] of Object.entries(views)) {
       await tab.go(page);
       await tab.shows(expected);

@@ -187,8 +187,13 @@ module.exports = {
 
     await tab.go("clients?filter=checkout");
 
-    await tab.shows(`to node ${NODES.join(", ")}`);
     await eventually(async () => assert.match((await tab.rows("main", "Bytes in"))[0][0], /KiB/));
+    await tab.page.locator("tbody").getByRole("link", { name: "checkout" }).click();
+    await tab.shows(`to node ${NODES.join(", ")}`, card("Connections"));
+    await tab.shows(/orders[^]*Acks\s+all[^]*Codec\s+none/, card("Producer"));
+    await tab.go(`clients/${encodeURIComponent(MARKUP)}`);
+    await tab.shows(MARKUP, "h1");
+    await tab.shows(/Min bytes\s+1 B[^]*Max wait\s+500 ms/, card("Consumer"));
   },
 
   async "the overview, clients and latency have the figures of thalweg top"({ cluster, tab }) {

@@ -181,7 +181,7 @@ module.exports = {
     }
     await change(tab, GROUP_PAGE, "Reset offsets");
     await tab.page.getByRole("button", { name: "Reset 3 partitions" }).click();
-    await tab.shows("needs Read on the group", ALERT);
+    await tab.shows(/: group authorization failed: .* needs Read on the group/, ALERT);
     await tab.go("cluster/1/configs");
     await tab.shows(/No permission[^]*needs DescribeConfigs on the cluster/);
 

@@ -23,7 +23,10 @@ const TESTS = {
   ...require("./formats.js"),
   ...require("./access.js"),
   ...require("./statuses.js").late,
+  ...require("./pipeline.js").early,
+  ...require("./edges.js"),
   ...require("./mirror.js"),
+  ...require("./pipeline.js").late,
   ...require("./usability.js"),
 };
 

@@ -96,6 +96,7 @@ exports.late = {
     await tab.page.getByText(note).waitFor({ timeout: 150_000 });
 
     await tab.showsRows(card("Offsets"), ["Partition"], ["2 Stuck", 0, 1, 3, 4, 5]);
+    await tab.shows(/2 Stuck\s+stuck on 127.0.0.1\s+stuck-\S+/, card("Offsets"));
     await tab.page.getByRole("link", { name: "Show the record" }).click();
     await eventually(async () =>
       assert.deepEqual((await tab.rows("main", "Partition", "Offset"))[0], ["2", offset]),

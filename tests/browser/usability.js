@@ -18,6 +18,7 @@ const PAGES = [
   ["groups", "td"],
   [`groups/${encodeURIComponent(MARKUP)}`, ".plot"],
   ["clients", "td"],
+  [`clients/${encodeURIComponent(MARKUP)}`, ".stat"],
   ["latency", ".plot"],
   ["mirror", "td"],
   ["security", "td"],

@@ -8,8 +8,10 @@ use crate::api::ApiError;
 
 use super::api_error;
 use super::body::{Body, checked_name, exact, integer, invalid};
+use thalweg_base::failure::{Cause, Failure};
 use thalweg_client::Admin;
 use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, Outdated, ResetOffsets, ResetTo};
+use thalweg_wire::ErrorCode;
 
 pub(super) fn describe(name: &str, admin: &Admin) -> Result<Value, ApiError> {
     let (found, positions) = admin.describe_group(name).map_err(api_error)?;
@@ -63,7 +65,7 @@ pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Va
     let execute = body.get("execute").map_or(Some(false), Value::as_bool);
     let execute = execute.ok_or_else(|| invalid("execute", "true or false"))?;
     let done = match body.get("rows") {
-        None => (admin.reset_offsets(&parse_reset(group, execute, body)?)).map_err(api_error)?,
+        None => (admin.reset_offsets(&parse_reset(group, execute, body)?)).map_err(reset_error)?,
         Some(_) if !execute || body.get("to").or(body.get("topic")).is_some() => {
             return Err(invalid(
                 "rows",
@@ -72,7 +74,7 @@ pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Va
         }
         Some(rows) => {
             let preview = parse_rows(rows).ok_or_else(|| invalid("rows", "those of a preview"))?;
-            let done = admin.commit_previewed(group, preview).map_err(api_error)?;
+            let done = (admin.commit_previewed(group, preview)).map_err(reset_error)?;
             done.map_err(|Outdated(why)| {
                 let message = format!("nothing was changed: {why}; preview the reset again");
                 ApiError::new(409, "preview_outdated", message)
@@ -88,6 +90,15 @@ pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Va
         })
     });
     Ok(json!({"executed": execute, "rows": rows.collect::<Value>()}))
+}
+
+/// Words the error with which a coordinator refuses a commit from outside a group that has members.
+fn reset_error(mut failure: Failure) -> ApiError {
+    let refusals = [ErrorCode::UnknownMemberId, ErrorCode::NonEmptyGroup];
+    if (refusals.map(|it| Cause::Broker(it.code()))).contains(&failure.cause) {
+        failure.message = "nothing was changed: the group has members; stop them first".to_owned();
+    }
+    api_error(failure)
 }
 
 fn parse_rows(rows: &Value) -> Option<ResetOffsets> {

@@ -10,6 +10,7 @@ export class ApiError extends Error {
   constructor(status, message, code = "") {
     super(message);
     this.status = status;
+    this.code = code;
     /** Whether a change may have been made all the same. A busy console has not begun it. */
     this.isUncertain = (status === 0 || status >= 500) && code !== "busy";
   }

@@ -39,6 +39,9 @@ export const latency = ifKnown((seconds) =>
   seconds === 0 ? "0" : scaled(seconds * 1e6, 1000, [" µs", " ms", " s"]),
 );
 
+/** Formats a delay of records. @type {Format} */
+export const delay = (seconds) => (typeof seconds === "number" ? latency(seconds) : "Unknown");
+
 /** Formats a lag or an age, with its two largest units. */
 export const duration = ifKnown((seconds) => {
   if (seconds < 10) return `${Number(seconds.toFixed(1))} s`;

@@ -3,6 +3,7 @@
 import { logOut, session, stored } from "./api.js";
 import { closeDialog, drawDialog } from "./dialog.js";
 import { find, h, onRedraw, patch, redraw } from "./dom.js";
+import { clientPage } from "./pages/client.js";
 import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
 import { nodeConfigsPage } from "./pages/configs.js";
@@ -83,7 +84,9 @@ function pageOfRoute() {
     ["topics/NAME/messages", messagesPage],
     ["groups", groupsPage],
     ["groups/NAME/", groupPage],
-    ["clients", clientsPage],
+    // The address of a client with an empty id has only its user and its host.
+    ["clients", route.query.has("host") ? clientPage : clientsPage],
+    ["clients/NAME/", clientPage],
     ["latency", latencyPage],
     ["mirror", mirrorPage],
     ["security", securityPage],

@@ -9,6 +9,10 @@ const LATENCY =
 const LAG =
   "The age of the oldest record that the group has not committed. With thousands of active " +
   "groups on another node, a quiet group's figure can be tens of seconds old.";
+const AGE =
+  "From a record's timestamp until it arrives. It is unknown if the producer's clock is off, or " +
+  "timestamps are event times.";
+const READABLE = "From a record's commit until a consumer gets it. A replay does not count.";
 
 export const MEANINGS = new Map([
   ...["Records in", "Records out", "Errors", "Throughput", "Records", "Bytes"].map(
@@ -50,9 +54,15 @@ export const MEANINGS = new Map([
   ],
   [
     "Clients",
-    "A client is listed once its connection has been open for about a second, with up to 16 " +
-      "topics in each direction.",
+    "A client is a user, a client id and a host. Its figures are means of the last minute, with " +
+      "its closed connections.",
   ],
+  ["Age on arrival", AGE],
+  ["Before the broker", AGE],
+  ["Until the commit", "From a record's arrival until consumers may read it."],
+  ["Readable for", READABLE],
+  ["Until the fetch", READABLE],
+  ["Own core", "The share of requests that arrived at the core that owns their partitions."],
   [
     "Recent denials",
     "The latest 50. A burst is sampled, and the audit log has or counts the others.",

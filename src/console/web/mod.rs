@@ -20,6 +20,7 @@ const ASSETS: &[(&str, &[u8])] = embedded! {
     "pages/groups.js" "pages/group.js" "pages/reset.js"
     "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
     "pages/configs.js" "pages/manage.js" "pages/mirror.js"
+    "pages/client.js" "pages/findings.js"
 };
 
 /// Returns the content type and the bytes of the asset at a URL path.
@@ -44,10 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_assets_take_less_than_200_kib() {
+    fn the_assets_take_less_than_220_kib() {
         let bytes: usize = ASSETS.iter().map(|(_, bytes)| bytes.len()).sum();
 
-        assert!(bytes < 200 << 10, "{bytes} bytes");
+        assert!(bytes < 220 << 10, "{bytes} bytes");
     }
 
     #[test]

@@ -54,6 +54,7 @@ export function load(route, query = {}, slot = "") {
 /** @param {keyof Routes} route @param {Query} query */
 function pathOf(route, query) {
   if (route === "topic") return topicPath(String(query.name));
+  if (route === "traffic") return `${topicPath(String(query.name))}/traffic`;
   if (route === "configs") return `nodes/${encodeURIComponent(String(query.node))}/configs`;
   return route + queryString(query);
 }

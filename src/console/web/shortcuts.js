@@ -103,7 +103,7 @@ export function openJump() {
     if (by) step("dialog li", by);
     isEntered = event.key === "Enter" && event.target instanceof HTMLInputElement;
   };
-  const oninput = (/** @type {Event} */ event) => (filter = valueOf(event));
+  const oninput = (/** @type {Event} */ event) => (filter = valueOf(event).trim());
   openDialog("Jump to", () => {
     const found = /** @type {const} */ (["topics", "groups"]).flatMap((section) => {
       const rows = load(section, { filter, sort: "name", limit: 6 }, "jump").data?.rows ?? [];

@@ -14,8 +14,9 @@ const PAGE_ROWS = 50;
 
 /** Reads a table's state from the address. @param {string} sort The default. */
 export function listing(sort, order = "asc", prefix = "") {
+  const typed = parameter(`${prefix}filter`);
   const query = {
-    filter: parameter(`${prefix}filter`),
+    filter: typed.trim(),
     sort: parameter(`${prefix}sort`) || sort,
     order: parameter(`${prefix}order`) || order,
     offset: Math.max(0, Number.parseInt(parameter(`${prefix}offset`)) || 0),
@@ -25,17 +26,17 @@ export function listing(sort, order = "asc", prefix = "") {
     const entries = Object.entries({ offset: null, ...changes });
     setQuery(Object.fromEntries(entries.map(([name, value]) => [prefix + name, value])));
   };
-  return { query, change };
+  return { query, typed, change };
 }
 
 /** @param {string} label @param {Listing} state */
-export function filterBox(label, { query, change }) {
+export function filterBox(label, { typed, change }) {
   return input("filter", {
     type: "search",
     placeholder: label,
     "aria-label": label,
     "aria-keyshortcuts": "/",
-    value: query.filter,
+    value: typed,
     oninput: (/** @type {Event} */ event) => change({ filter: valueOf(event) }),
   });
 }

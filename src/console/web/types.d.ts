@@ -4,7 +4,7 @@
 type Figure = number | null;
 type Decimal = string;
 type Query = Record<string, string | number | boolean | null | undefined>;
-type List<Row> = { total: number; rows: Row[]; is_partial?: boolean };
+type List<Row> = { total: number; rows: Row[]; is_partial?: boolean; is_starting?: boolean };
 
 interface Session {
   login_required: boolean;
@@ -91,6 +91,7 @@ interface GroupRow {
   lag_seconds: Figure;
   is_partial: boolean;
   topics: ({ topic: string } & Pick<GroupRow, "lag_records" | "lag_seconds" | "is_partial">)[];
+  findings: Finding[];
   recent: Figure[];
 }
 
@@ -108,6 +109,46 @@ interface ClientRow {
   own_core_share: Figure;
   produces: string[];
   consumes: string[];
+  is_partial: boolean;
+  new_connections_per_second: Figure;
+  new_producer_ids_per_second: Figure;
+  errors_per_second: Figure;
+  producer: ProducerFigures | null;
+  consumer: ConsumerFigures | null;
+  findings: Finding[];
+}
+
+interface ProducerFigures {
+  records_per_second: Figure;
+  bytes_per_second: Figure;
+  records_per_batch: Figure;
+  acks: string | null;
+  codec: string | null;
+  age_seconds: Figure;
+  ack_seconds: Figure;
+}
+
+interface ConsumerFigures {
+  records_per_second: Figure;
+  bytes_per_second: Figure;
+  min_bytes: Figure;
+  max_wait_seconds: Figure;
+  fetch_interval_seconds: Figure;
+  readable_seconds: Figure;
+}
+
+type Finding = { kind: string; message: string } & Record<
+  "client_id" | "user" | "host" | "topic" | "group" | "member_id",
+  string | null
+>;
+
+interface Traffic {
+  is_partial: boolean;
+  delays: Record<
+    "before_broker" | "until_commit" | "until_fetch",
+    { mean_seconds: Figure; p99_seconds: Figure }
+  >;
+  findings: Finding[];
 }
 
 interface ApiLatency {
@@ -357,12 +398,13 @@ interface Routes {
   nodes: { rows: NodeRow[] };
   topics: List<TopicRow>;
   groups: List<GroupRow>;
-  clients: List<ClientRow>;
+  clients: List<ClientRow> & { is_truncated: boolean; findings: Finding[] };
   latency: Latency;
   security: { denials: Denial[]; certificates: Certificate[] };
   history: Timeline;
   cluster: Cluster;
   topic: Topic;
+  traffic: Traffic;
   configs: { node: number; configs: Config[] };
   group: Group;
   mirror: Mirror;
@@ -387,8 +429,8 @@ type Page = (name: string, signal: AbortSignal) => () => Child;
 interface Column<Row> {
   label: string;
   cell: (row: Row) => Child;
-  /** The field of the row by which this column sorts. */
-  sort?: keyof Row & string;
+  /** The field of the row, or of a client's role, by which this column sorts. */
+  sort?: (keyof Row & string) | "age_seconds" | "readable_seconds";
   /** Classes: `number` aligns right, and `optional` is hidden in a narrow window. */
   kind?: string;
   hint?: string;

@@ -3,11 +3,13 @@
 import { session } from "./api.js";
 import { lineChart } from "./charts.js";
 import { find, h } from "./dom.js";
-import { clock, printable, words } from "./format.js";
+import { clock, exact, plural, printable, words } from "./format.js";
 import { MEANINGS } from "./meanings.js";
 import { load } from "./poll.js";
 import { href, parameter, setQuery } from "./route.js";
 
+/** A longer name is broken anywhere, so that it leaves room for a table's figures. */
+const SHORT_NAME_MAX = 24;
 const TOAST_MS = 5000;
 let toastTimer = 0;
 
@@ -54,16 +56,29 @@ export const badge = (text, tone) => h("span.badge", { class: tone }, text);
 export const muted = (...children) => h("span.muted", {}, children);
 
 /** Shows a name that a client chose. @param {string | null} text */
-export const name = (text) => (text ? h("bdi.name", {}, printable(text)) : muted("–"));
+export function name(text) {
+  if (!text) return muted("–");
+  const shown = printable(text);
+  return h("bdi.name", shown.length > SHORT_NAME_MAX ? { class: "long", title: shown } : {}, shown);
+}
 
 /** @param {string} section @param {string} text */
 export const link = (section, text) => h("a", { href: href(section, text) }, name(text));
 
 /** Links to the first few topics. @param {string[]} topics */
 export function topicLinks(topics, shown = 3) {
-  const links = topics.slice(0, shown).map((it, index) => [index > 0 && ", ", link("topics", it)]);
-  return [links, topics.length > shown && muted(` and ${topics.length - shown} more`)];
+  const links = (/** @type {string[]} */ names) =>
+    names.map((it, index) => [index > 0 && ", ", link("topics", it)]);
+  return [links(topics.slice(0, shown)), more(topics.slice(shown), links)];
 }
+
+/**
+ * Counts the rest of a list, and shows it on a click.
+ * @template Item @param {Item[]} rest @param {(items: Item[]) => Child} view
+ */
+export const more = (rest, view) =>
+  rest.length > 0 &&
+  h("details", {}, h("summary.muted", {}, `and ${exact(rest.length)} more`), view(rest));
 
 /** @param {GroupRow} group */
 export function groupStatus({ status }) {
@@ -115,6 +130,12 @@ export function notice(tone, ...children) {
 /** @param {{is_partial?: boolean} | undefined} list @param {string} effect */
 export const partialNotice = (list, effect) =>
   list?.is_partial && notice("warn", `A node sends no figures, so ${effect}.`);
+
+/** Stands for a list that a starting node has not filled yet. */
+export const starting = () => empty("The node is starting", "This list appears in a moment.");
+
+/** Counts a list that is filled. @param {List<unknown> | undefined} list @param {string} noun */
+export const count = (list, noun) => list && !list.is_starting && plural(list.total, noun);
 
 /** Explains that a page needs Describe on the cluster. */
 export function clusterForbidden() {

@@ -30,6 +30,8 @@ const UNLIMITED = "9223372036854775807";
 const CONFIRMATION_REQUIRED = 409;
 /** The config that only commands change. */
 const MIRROR_STATE = "mirror.state";
+const NO_CLEANUP =
+  "With an empty cleanup.policy, no record is ever deleted or compacted, so the disks can fill up.";
 
 export const DURABILITIES = [
   ["flushed", "Flushed"],
@@ -71,7 +73,7 @@ export const durabilityBadge = ({ durability }) =>
 /** @type {Page} */
 export const nodeConfigsPage = (node) => () => {
   const state = listing("name");
-  const filter = state.query.filter.trim().toLowerCase();
+  const filter = state.query.filter.toLowerCase();
   const body = loaded(load("configs", { node }), ({ configs }) => {
     // A filter also searches the defaults, or it would deny that a key exists.
     const rows = configs.filter((it) => (filter ? it.name.includes(filter) : isShown(it)));
@@ -164,6 +166,10 @@ function openEdit(topic, key) {
       const configs = changeOf(fields);
       const change = (typed = JSON.stringify(configs));
       const confirm = loss() ? confirmed(fields, topic.name) : undefined;
+      if (!confirm && configs["cleanup.policy"]?.trim() === "") {
+        refused = { change, loss: NO_CLEANUP };
+        return undefined;
+      }
       try {
         await alter(topic, { configs, confirm });
         return `Changed ${fields("key")}`;

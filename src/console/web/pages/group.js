@@ -15,6 +15,7 @@ import {
   historyCard,
   link,
   loaded,
+  more,
   muted,
   name,
   notice,
@@ -22,6 +23,7 @@ import {
   rangePicker,
   stat,
 } from "../widgets.js";
+import { allFindings, findingsNotice } from "./findings.js";
 import { deleteGroupButton } from "./manage.js";
 import { openReset } from "./reset.js";
 
@@ -32,12 +34,13 @@ const STATUS_MEANINGS = new Map([
   ["rewound", "The group's offsets have moved back, so it reads records again."],
 ]);
 const ASSIGNED_PARTITIONS_MAX = 12;
+const NO_OFFSETS = { "aria-disabled": true, title: "The group has no committed offsets" };
 
 /** @type {Column<Member>[]} */
 const MEMBER_COLUMNS = [
   { label: "Client", sort: "client_id", cell: (it) => name(it.client_id) },
   { label: "Host", sort: "host", cell: (it) => it.host },
-  { label: "Member id", kind: "optional", cell: (it) => muted(name(it.member_id)) },
+  { label: "Member id", sort: "member_id", cell: (it) => muted(name(it.member_id)) },
   { label: "Partitions", cell: assignment },
 ];
 
@@ -53,8 +56,10 @@ export const groupPage = (group) => () => {
   const described = load("group", { name: group });
   const row = load("groups", { name: group }).data?.rows[0];
   const { data } = described;
+  const refusal = data?.offsets.length === 0 && NO_OFFSETS;
   const reset =
-    data && button("Reset offsets", () => openReset(data), { "aria-keyshortcuts": "r" });
+    data &&
+    button("Reset offsets", () => openReset(data), { "aria-keyshortcuts": "r", ...refusal });
   const summary = [
     data && `${words(data.kind)} group`,
     data?.state,
@@ -71,6 +76,7 @@ export const groupPage = (group) => () => {
       data && deleteGroupButton(data),
     ),
     row && [
+      findingsNotice([...row.findings, ...fetchFindings(data?.members ?? [])]),
       explanation(row),
       stats(row),
       h(
@@ -89,11 +95,18 @@ export const groupPage = (group) => () => {
   ];
 };
 
+/** A group keeps up even if its members' fetches wait too long. @param {Member[]} members */
+const fetchFindings = (members) =>
+  allFindings().filter(
+    ({ kind, client_id: id, host }) =>
+      kind === "fetch_min_bytes" && members.some((it) => it.client_id === id && it.host === host),
+  );
+
 /** Explains the status, with a link to each record that blocks the group. @param {GroupRow} row */
 function explanation(row) {
   const meaning = row.is_silent
     ? "The group's coordinator sends no figures."
-    : row.stuck.length === 0 && STATUS_MEANINGS.get(row.status);
+    : row.stuck.length + row.findings.length === 0 && STATUS_MEANINGS.get(row.status);
   const partial = row.is_partial ? ["A partition has no figures, so the lag may be larger."] : [];
   const lines = [...(meaning ? [meaning] : []), ...partial, ...row.notes].map((note) => {
     const stuck = row.stuck.find((it) => it.note === note);
@@ -125,7 +138,7 @@ function offsets(group, stuck) {
     stuck.some((it) => it.topic === topic && it.partition === partition);
   const rows = group.offsets.map((it) => ({ ...it, rank: isStuck(it) ? 0 : 1 }));
   const state = listing(stuck.length > 0 ? "rank" : "topic");
-  const clients = new Map(group.members.map((it) => [it.member_id, it.client_id]));
+  const byId = new Map(group.members.map((it) => [it.member_id, it]));
   /** @type {Column<Commit>[]} */
   const columns = [
     { label: "Topic", sort: "topic", cell: (it) => link("topics", it.topic) },
@@ -134,11 +147,7 @@ function offsets(group, stuck) {
       sort: "partition",
       cell: (it) => [it.partition, isStuck(it) && [" ", badge("Stuck", "bad")]],
     },
-    {
-      label: "Client",
-      kind: "optional",
-      cell: (it) => name(clients.get(it.member_id ?? "") ?? null),
-    },
+    { label: "Member", sort: "member_id", cell: (it) => owner(byId.get(it.member_id ?? "")) },
     {
       label: "Committed",
       sort: "committed",
@@ -158,6 +167,13 @@ function offsets(group, stuck) {
   return card("Offsets", body);
 }
 
+/** Members can share a client id and a host, but not a member id. @param {Member} [member] */
+function owner(member) {
+  if (!member) return name(null);
+  const id = h("small.muted", {}, name(member.member_id));
+  return [name(member.client_id), muted(` on ${member.host}`), id];
+}
+
 /** @param {Group} group */
 function members(group) {
   const state = listing("client_id", "asc", "member_");
@@ -170,15 +186,18 @@ function members(group) {
 
 /** @param {Member} member */
 function assignment({ partitions }) {
-  const shown = partitions.slice(0, ASSIGNED_PARTITIONS_MAX);
-  const topics = [...new Set(shown.map((it) => it.topic))].map((topic) => {
-    const numbers = shown.filter((it) => it.topic === topic).map((it) => it.partition);
+  if (partitions.length === 0) return muted("None");
+  const sorted = partitions.toSorted(
+    (a, b) => a.topic.localeCompare(b.topic) || a.partition - b.partition,
+  );
+  const rest = sorted.splice(ASSIGNED_PARTITIONS_MAX);
+  return [byTopic(sorted), more(rest, byTopic)];
+}
+
+/** @param {Member["partitions"]} partitions */
+function byTopic(partitions) {
+  return [...new Set(partitions.map((it) => it.topic))].map((topic) => {
+    const numbers = partitions.filter((it) => it.topic === topic).map((it) => it.partition);
     return h("div", {}, link("topics", topic), ` ${numbers.join(", ")}`);
   });
-  const more = partitions.length - shown.length;
-  return [
-    topics,
-    more > 0 && muted(`and ${exact(more)} more`),
-    shown.length === 0 && muted("None"),
-  ];
 }

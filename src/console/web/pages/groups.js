@@ -3,16 +3,18 @@
 import { session } from "../api.js";
 import { sparkline } from "../charts.js";
 import { h } from "../dom.js";
-import { exact, lagTime, plural, words } from "../format.js";
+import { exact, lagTime, words } from "../format.js";
 import { load } from "../poll.js";
 import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
 import {
+  count,
   empty,
   groupStatus,
   link,
   loaded,
   pageHeader,
   partialNotice,
+  starting,
   topicLinks,
 } from "../widgets.js";
 
@@ -39,17 +41,21 @@ export const groupsPage = () => () => {
   const body = loaded(groups, (list) => {
     if (list.total > 0)
       return pagedTable(Object.values(GROUP_COLUMNS), list, (it) => it.name, state);
-    return state.query.filter ? empty("No group matches", "Try a shorter filter.") : noGroups();
+    if (!state.query.filter || list.is_starting) return noGroups(list);
+    return empty("No group matches", "Try a shorter filter.");
   });
   const meaning = "Lag in time is the age of the oldest record that a group has not committed";
+  const total = count(groups.data, "group");
   return [
-    pageHeader("Groups", groups.data && `${plural(groups.data.total, "group")} · ${meaning}`),
+    pageHeader("Groups", total && `${total} · ${meaning}`),
     partialNotice(groups.data, "some groups may be missing"),
     h("section.card", {}, h("header", {}, filterBox("Filter groups", state)), body),
   ];
 };
 
-export function noGroups() {
+/** @param {List<GroupRow>} list */
+export function noGroups(list) {
+  if (list.is_starting) return starting();
   const line = "thalweg consume orders --group billing";
   return session.login_required
     ? empty("No groups to show", "There are none, or your ACLs hide them. To start one:", line)

@@ -17,10 +17,17 @@ export const topicActions = (topic) =>
   !(topic.is_internal || topic.name === STATE_TOPIC) && [
     !isMirrored(topic) && [
       changeButton("Add partitions", () => openAddPartitions(topic)),
-      changeButton("Empty topic", () => openEmpty(topic.name)),
+      changeButton("Empty topic", () => openEmpty(topic.name), emptyRefusal(topic)),
     ],
     changeButton("Delete topic", () => openDelete(topic.name)),
   ];
+
+/** Brokers delete no records of a topic that is only compacted. @param {Topic} topic */
+function emptyRefusal({ configs }) {
+  const policy = configs.find((it) => it.name === "cleanup.policy")?.value;
+  const title = "A topic can be emptied only if its cleanup.policy has delete";
+  return policy?.trim() === "compact" ? { "aria-disabled": true, title } : {};
+}
 
 /** @param {Group} group */
 export const deleteGroupButton = (group) =>

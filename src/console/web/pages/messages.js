@@ -4,23 +4,29 @@ import { queryString } from "../api.js";
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
 import { bytes, exact, percent, plural, printable } from "../format.js";
+import { load } from "../poll.js";
 import { href, parameter, route, setQuery } from "../route.js";
-import { button, changeButton, empty, failure, muted, notice } from "../widgets.js";
+import { button, changeButton, empty, failure, muted, notice, toast } from "../widgets.js";
 import { openExport } from "./export.js";
+import { STATE_TOPIC } from "./mirror.js";
 import { openProduce, openProduceAgain } from "./produce.js";
 import { Reader } from "./reader.js";
 import { recordTable } from "./records.js";
-import { columns, noMatch, readQuery, searchForm } from "./search.js";
+import { columns, noMatch, readQuery, searchForm, withLocalTime } from "./search.js";
 import { topicHeader } from "./topic.js";
 
 /** @type {Page} */
 export function messagesPage(topic, signal) {
-  let reader = new Reader(topic, readQuery(), signal);
+  const onRecreated = () => {
+    toast("The topic was created again, so these are the new topic's records");
+    restart({});
+  };
+  let reader = new Reader(topic, readQuery(), signal, onRecreated);
   void reader.run();
   const restart = (/** @type {Query} */ changes) => {
     setQuery(changes);
     reader.stop();
-    reader = new Reader(topic, readQuery(), signal);
+    reader = new Reader(topic, readQuery(), signal, onRecreated);
     void reader.run();
   };
   const form = searchForm(restart);
@@ -45,12 +51,18 @@ export function messagesPage(topic, signal) {
         "Reading here joins no group and commits nothing",
         button(tailLabel, toggleTail, { "aria-keyshortcuts": "l" }),
         button("Export", exportRecords),
-        changeButton("Produce", produce, { class: "primary", "aria-keyshortcuts": "n" }),
+        !isInternal(topic) &&
+          changeButton("Produce", produce, { class: "primary", "aria-keyshortcuts": "n" }),
       ),
       h("section.card", {}, form.draw(), status(reader), results(topic, reader, onWritten)),
     ];
   };
 }
+
+/** Returns whether only the brokers or the mirror may write a topic. @param {string} name */
+const isInternal = (name) =>
+  name === STATE_TOPIC ||
+  (name.startsWith("__") && load("topics", { name }).data?.rows[0]?.is_internal !== false);
 
 /** Says how far the reader has come, and what it has left out. @param {Reader} reader */
 function status(reader) {
@@ -86,7 +98,7 @@ function moreButton(reader) {
 /** @param {string} topic @param {Reader} reader @param {() => void} onWritten */
 function results(topic, reader, onWritten) {
   const { last, error, records } = reader;
-  if (!last) return error ? failure(error) : h("p.loading", {}, "Reading…");
+  if (!last) return error ? failure(withLocalTime(error)) : h("p.loading", {}, "Reading…");
   const missing = last.unavailable_partitions;
   const offset = linkedOffset();
   const linked = records.find((it) => it.offset === offset);
@@ -116,7 +128,7 @@ function results(topic, reader, onWritten) {
         columns: columns(),
         // A running tail would push the expanded record out of sight.
         onExpand: () => reader.isTail && reader.stop(),
-        produceAgain: (record) => openProduceAgain(topic, record, onWritten),
+        produceAgain: isInternal(topic) ? null : (it) => openProduceAgain(topic, it, onWritten),
       }),
       moreButton(reader) && h("footer", {}, moreButton(reader)),
     ];
@@ -125,10 +137,16 @@ function results(topic, reader, onWritten) {
   if (parameter("search") && reader.scannedRecords > 0) return [problems, noMatch(reader)];
   if (reader.uncommittedOffsets > 0n) return [problems, empty("No committed records here yet")];
   if (reader.isTail) return [problems, empty("No records yet", "New ones appear here.")];
-  return [
-    problems,
-    empty("No records here", "Produce one above, or:", `echo hello | thalweg produce ${topic}`),
-  ];
+  return [problems, noRecords(topic)];
+}
+
+/** @param {string} topic */
+function noRecords(topic) {
+  if (/^(offset|time):/.test(parameter("from")))
+    return empty("No records from this start on", "Choose an earlier start.");
+  if (isInternal(topic)) return empty("No records here");
+  const line = `echo hello | thalweg produce ${topic}`;
+  return empty("No records here", "Produce one above, or:", line);
 }
 
 /** Returns the address of this page with another query. @param {Query} changes */

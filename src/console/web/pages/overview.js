@@ -17,6 +17,7 @@ import {
   stat,
 } from "../widgets.js";
 import { findings, health } from "./cluster.js";
+import { allFindings, findingsNotice } from "./findings.js";
 import { GROUP_COLUMNS, noGroups } from "./groups.js";
 import { TOPIC_COLUMNS, noTopics } from "./topics.js";
 
@@ -39,6 +40,7 @@ export const overviewPage = () => () => {
     ),
     cluster && (cluster.data || cluster.error) && loaded(cluster, findings),
     silent.length > 0 && notice("warn", silence(silent)),
+    findingsNotice(allFindings()),
     loaded(overview, stats),
     cluster &&
       h(
@@ -98,16 +100,20 @@ function stats(it) {
 
 function busiestTopics() {
   const { name, recent, recordsIn, stored } = TOPIC_COLUMNS;
-  const body = loaded(load("topics", { sort: "in_records_per_second", ...TOP }), ({ rows }) =>
-    rows.length > 0 ? table([name, recent, recordsIn, stored], rows, (it) => it.name) : noTopics(),
+  const body = loaded(load("topics", { sort: "in_records_per_second", ...TOP }), (list) =>
+    list.total > 0
+      ? table([name, recent, recordsIn, stored], list.rows, (it) => it.name)
+      : noTopics(list),
   );
   return card("Busiest topics", body, h("a", { href: href("topics") }, "All topics"));
 }
 
 function slowestGroups() {
   const { name, status, records, seconds } = GROUP_COLUMNS;
-  const body = loaded(load("groups", { sort: "lag_seconds", ...TOP }), ({ rows }) =>
-    rows.length > 0 ? table([name, status, records, seconds], rows, (it) => it.name) : noGroups(),
+  const body = loaded(load("groups", { sort: "lag_seconds", ...TOP }), (list) =>
+    list.total > 0
+      ? table([name, status, records, seconds], list.rows, (it) => it.name)
+      : noGroups(list),
   );
   return card("Groups furthest behind", body, h("a", { href: href("groups") }, "All groups"));
 }

@@ -38,11 +38,15 @@ export class Reader {
   /** Settles when the current page has been read. @type {Promise<void> | undefined} */
   paging;
 
-  /** @param {string} topic @param {Query} query @param {AbortSignal} pageEnd */
-  constructor(topic, query, pageEnd) {
+  /**
+   * @param {string} topic @param {Query} query @param {AbortSignal} pageEnd
+   * @param {() => void} onRecreated Called if the topic was deleted and created again.
+   */
+  constructor(topic, query, pageEnd, onRecreated) {
     this.path = `${topicPath(topic)}/records`;
     this.query = query;
     this.pageEnd = pageEnd;
+    this.onRecreated = onRecreated;
     this.isTail = query.tail === true;
     /** Whether it reads the last records forwards, and shows them in reverse. */
     this.isReversed = this.isTail || String(query.from).startsWith("last:");
@@ -73,6 +77,7 @@ export class Reader {
       if (!signal.aborted) this.error = toApiError(error);
     }
     if (!signal.aborted) this.running = undefined;
+    if (!signal.aborted && this.error?.code === "invalid_cursor") this.onRecreated();
     redraw();
   }
 

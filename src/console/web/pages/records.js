@@ -13,7 +13,7 @@ import { headerValue, payloadSection, preview } from "./payload.js";
  * @property {string[]} columns The paths of the JSON fields that the records come with.
  * @property {KafkaRecord} [linked] The record that the address names. It begins expanded.
  * @property {() => unknown} onExpand
- * @property {(record: KafkaRecord) => void} produceAgain
+ * @property {((record: KafkaRecord) => void) | null} produceAgain
  */
 
 /** Draws the details; null once closed. @type {WeakMap<KafkaRecord, (() => Child) | null>} */
@@ -94,7 +94,8 @@ function details(record, table) {
       {},
       muted(`Partition ${partition} · timestamp ${ms} (${timestamp(ms)})`),
       h("a", { href: address }, "Link to this record"),
-      changeButton("Produce again", () => table.produceAgain(record), { class: "small" }),
+      table.produceAgain &&
+        changeButton("Produce again", () => table.produceAgain?.(record), { class: "small" }),
     ),
   ];
 }

@@ -4,11 +4,13 @@ import { call, session, toApiError } from "../api.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
 import { UNKNOWN, exact, plural } from "../format.js";
+import { load } from "../poll.js";
 import { numberColumn, table } from "../table.js";
-import { field, input, notice, select } from "../widgets.js";
+import { field, input, name, notice, select } from "../widgets.js";
 
 const PREVIEW_ROWS_MAX = 200;
 const PREVIEW_OUTDATED = 409;
+const PROTOCOL_ERROR = /(?<=: )([A-Z_]+) \(-?\d+\)/;
 
 const PARTITIONS = { pattern: " *\\d{1,9}( *, *\\d{1,9})* *", placeholder: "All, or like 0, 2" };
 
@@ -22,7 +24,7 @@ const TARGETS = [
 
 /** @type {Column<ResetRow>[]} */
 const COLUMNS = [
-  { label: "Topic", cell: (it) => it.topic },
+  { label: "Topic", cell: (it) => name(it.topic) },
   { label: "Partition", cell: (it) => it.partition },
   numberColumn("Current", "current", exact),
   numberColumn("New", "new", exact),
@@ -41,11 +43,26 @@ function effect(row) {
 function amountField(target) {
   const props = { key: target, required: true };
   if (target === "timestamp_ms") {
-    return field("Local time", input("amount", { ...props, type: "datetime-local", step: 1 }));
+    const range = { min: "1970-01-02T00:00", max: "9999-12-31T00:00" };
+    const time = { ...props, ...range, type: "datetime-local", step: 1 };
+    return field("Local time", input("amount", time));
   }
-  if (target === "offset") return field("Offset", input("amount", { ...props, pattern: "\\d+" }));
-  const shift = { ...props, pattern: "-?\\d+", placeholder: "-100" };
+  const offset = { ...props, pattern: "\\d{1,18}", title: "A number of up to 18 digits" };
+  if (target === "offset") return field("Offset", input("amount", offset));
+  const shift = { ...offset, pattern: `-?${offset.pattern}`, placeholder: "-100" };
   return target === "shift" && field("Records", input("amount", shift));
+}
+
+/** Sends a reset, and words the protocol's names of errors. @param {object} body */
+async function sendReset(body) {
+  try {
+    return /** @type {{rows: ResetRow[]}} */ (await call("POST", "group/reset", { body }));
+  } catch (failure) {
+    const error = toApiError(failure);
+    const plain = (/** @type {string} */ code) => code.toLowerCase().replaceAll("_", " ");
+    error.message = error.message.replace(PROTOCOL_ERROR, (_, code) => plain(code));
+    throw error;
+  }
 }
 
 /** @param {Group} group */
@@ -56,9 +73,10 @@ export function openReset(group) {
   let edits = 0;
   /** @type {ResetRow[] | undefined} */
   let preview;
+  const hasMembers = () => (load("group", { name: group.name }).data ?? group).members.length > 0;
   async function apply() {
     const body = { name: group.name, rows: preview, execute: true };
-    await call("POST", "group/reset", { body }).catch((error) => {
+    await sendReset(body).catch((error) => {
       if (toApiError(error).status === PREVIEW_OUTDATED) preview = undefined;
       throw error;
     });
@@ -70,6 +88,7 @@ export function openReset(group) {
     changesNothing: true,
     next: () =>
       Boolean(preview?.length) &&
+      !hasMembers() &&
       !session.read_only && {
         verb: `Reset ${plural(preview?.length ?? 0, "partition")}`,
         action: apply,
@@ -79,8 +98,7 @@ export function openReset(group) {
       edits++;
     },
     body: () => [
-      group.members.length > 0 &&
-        notice("warn", "Stop the group's consumers first: it has members."),
+      hasMembers() && notice("warn", "Stop the group's consumers first: it has members."),
       session.read_only && notice("info", "This console is read-only, so it only shows a preview."),
       h(
         "div.fields",
@@ -100,8 +118,7 @@ export function openReset(group) {
       const to = text ? { [target]: amount } : target;
       const scope = [topic, fields("partitions")].filter(Boolean).join(":");
       const body = { name: group.name, topic: scope || undefined, to };
-      /** @type {{rows: ResetRow[]}} */
-      const { rows } = await call("POST", "group/reset", { body });
+      const { rows } = await sendReset(body);
       if (edits === editsBefore) preview = rows;
       return undefined;
     },

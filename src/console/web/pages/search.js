@@ -1,5 +1,6 @@
 // The search form of the messages page, the query that it stands for, and why it found nothing.
 
+import { ApiError } from "../api.js";
 import { fieldsOf } from "../dialog.js";
 import { h } from "../dom.js";
 import { printable, sentence, timestamp } from "../format.js";
@@ -24,6 +25,8 @@ const SEARCHES = [
 ];
 /** An ISO 8601 date with an optional time, and without a zone. */
 const LOCAL_TIME = /^(?!\d+$)(\d{4})-?(\d\d)-?(\d\d)(?:[Tt ](\d\d)(?::?(\d\d)[\d:.,]*)?)?$/;
+/** A month, a day or an hour that lacks the leading zero of ISO 8601. */
+const SINGLE_DIGIT = /(?<=[-Tt ])\d(?!\d)/g;
 
 const searchKind = () => SEARCHES.find(([kind]) => kind === parameter("by"))?.[0] ?? "contains";
 
@@ -50,14 +53,20 @@ export function readQuery() {
   };
 }
 
-/** Adds the zone in which the page shows times, since the API assumes UTC. @param {string} time */
-function withZone(time) {
+/** Adds the zone in which the page shows times, since the API assumes UTC. @param {string} typed */
+function withZone(typed) {
+  const isDate = /^\d{4}-/.test(typed);
+  const time = isDate ? typed.replace(/\s+/g, " ").replace(SINGLE_DIGIT, "0$&") : typed;
   const [, year, month, day, hour, minute = "00"] = LOCAL_TIME.exec(time) ?? [];
   const west = new Date(`${year}-${month}-${day}T${hour ?? "00"}:${minute}`).getTimezoneOffset();
   if (!year || Number.isNaN(west)) return time;
   const offset = new Date(Math.abs(west) * 60_000).toISOString().slice(11, 16);
   return `${time}${hour ? "" : " 00:00"} ${west > 0 ? "-" : "+"}${offset}`;
 }
+
+/** Corrects the API's advice on times for this form. @param {ApiError} error */
+export const withLocalTime = ({ status, message }) =>
+  new ApiError(status, message.replace("(UTC, if no zone", "(local time, if no zone"));
 
 /**
  * Returns the form. `submitTyped` applies what was typed since the last search, with `more`, and

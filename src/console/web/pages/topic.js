@@ -1,9 +1,9 @@
-// One topic: rates, partitions, who produces and consumes, and configs.
+// One topic: rates, delays, partitions, who produces and consumes, and configs.
 
 import { session } from "../api.js";
-import { meter } from "../charts.js";
+import { meter, stackedBar } from "../charts.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate } from "../format.js";
+import { byteRate, bytes, delay, exact, latency, plural, rate } from "../format.js";
 import { load } from "../poll.js";
 import { href, route } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
@@ -22,6 +22,7 @@ import {
 } from "../widgets.js";
 import { CLIENT_COLUMNS, clientKey } from "./clients.js";
 import { durabilityBadge, topicConfigs } from "./configs.js";
+import { findingsNotice } from "./findings.js";
 import { GROUP_COLUMNS } from "./groups.js";
 import { topicActions } from "./manage.js";
 import { mirrorNotice } from "./mirror.js";
@@ -30,6 +31,13 @@ import { mirrorNotice } from "./mirror.js";
 
 /** The rates of partitions are measured over this many polls. */
 const SAMPLES_MAX = 5;
+
+/** The parts of a record's time, in their order. */
+const DELAYS = /** @type {const} */ ([
+  { field: "before_broker", label: "Before the broker", color: "first" },
+  { field: "until_commit", label: "Until the commit", color: "stage-queue" },
+  { field: "until_fetch", label: "Until the fetch", color: "second" },
+]);
 
 /** @type {(isTiered: boolean) => Column<PartitionRow>[]} */
 const partitionColumns = (isTiered) => [
@@ -68,10 +76,15 @@ export function topicPage(topic) {
     const row = load("topics", { name: topic }).data?.rows[0];
     const copies = plural(rows[0]?.replicas.length ?? 0, "replica");
     const summary = [`${plural(rows.length, "partition")} · ${copies} `, durabilityBadge(data)];
+    const traffic = row && load("traffic", { name: topic });
+    const query = { topic, sort: "findings", order: "desc" };
+    const users = session.may_describe_cluster ? load("clients", query) : undefined;
     return [
       topicHeader(topic, summary, rangePicker(), topicActions(data)),
       mirrorNotice(data),
+      findings(topic, traffic?.data, users?.data),
       stats(data, row),
+      traffic && card("Where the records' time goes", loaded(traffic, delays)),
       row &&
         h(
           "div.columns",
@@ -79,7 +92,7 @@ export function topicPage(topic) {
           historyCard("Records", subject, inAndOut("records"), rate),
           historyCard("Bytes", subject, inAndOut("bytes"), byteRate),
         ),
-      h("div.columns", {}, groups(topic), session.may_describe_cluster && clients(topic)),
+      h("div.columns", {}, groups(topic), users && clients(topic, users)),
       card(
         "Partitions",
         loaded(described, () => localTable(columns, rows, (it) => it.partition, state)),
@@ -149,11 +162,38 @@ function stats({ partitions, is_tiered: isTiered }, row) {
     {},
     stat("Records in", rate(row?.in_records_per_second), byteRate(row?.in_bytes_per_second)),
     stat("Records out", rate(row?.out_records_per_second), byteRate(row?.out_bytes_per_second)),
-    stat("Stored", bytes(row?.stored_bytes), `${exact(isKnown ? offsets : null)} offsets`),
+    stat("Stored", bytes(row?.stored_bytes), isKnown && plural(offsets, "offset")),
     isTiered && stat("Remote", bytes(remoteBytes(partitions)), "in the object store"),
     stat("Errors", rate(row?.errors_per_second), "in Produce and Fetch"),
     stat("Under-replicated", exact(lacking), `of ${plural(partitions.length, "partition")}`),
   );
+}
+
+/** @param {string} topic @param {Traffic} [traffic] @param {List<ClientRow>} [users] */
+function findings(topic, traffic, users) {
+  const concerns = (/** @type {ClientRow} */ client, /** @type {Finding} */ it) => {
+    const topics = it.kind === "fetch_min_bytes" ? client.consumes : client.produces;
+    return it.topic === null ? topics.includes(topic) : it.topic === topic;
+  };
+  const ofClients = users?.rows.flatMap((row) => row.findings.filter((it) => concerns(row, it)));
+  return findingsNotice([...(traffic?.findings ?? []), ...(ofClients ?? [])]);
+}
+
+/** @param {Traffic} traffic */
+function delays(traffic) {
+  const parts = DELAYS.map((it) => ({ ...it, ...traffic.delays[it.field] }));
+  // With a part unknown, the shares of the others would mislead.
+  const isKnown = parts.every((it) => it.mean_seconds !== null);
+  const shares = parts.map((it) => ({ ...it, value: it.mean_seconds ?? 0 }));
+  const figures = parts.map(({ label, color, mean_seconds: mean, p99_seconds: p99 }) => {
+    const detail = mean !== null && `mean of a minute · p99 ${latency(p99)}`;
+    return stat(label, h("span.key", { class: color }, delay(mean)), detail);
+  });
+  return [
+    partialNotice(traffic, "its records are missing"),
+    isKnown && h("div.delays", {}, stackedBar(shares)),
+    h("dl.stats", {}, figures),
+  ];
 }
 
 /** Returns the sum, or null if any part is unknown. @param {Partition[]} partitions */
@@ -173,8 +213,8 @@ function groups(topic) {
   return card("Groups", [partialNotice(list.data, "some groups may be missing"), body]);
 }
 
-/** @param {string} topic */
-function clients(topic) {
+/** @param {string} topic @param {Resource<List<ClientRow>>} list */
+function clients(topic, list) {
   /** @type {Column<ClientRow>} */
   const role = {
     label: "Role",
@@ -184,7 +224,7 @@ function clients(topic) {
     ],
   };
   const columns = [CLIENT_COLUMNS.client, CLIENT_COLUMNS.user, role];
-  const body = loaded(load("clients", { topic, sort: "client_id" }), ({ rows }) =>
+  const body = loaded(list, ({ rows }) =>
     rows.length > 0 ? table(columns, rows, clientKey) : empty("No client uses this topic now"),
   );
   return card("Clients", body);

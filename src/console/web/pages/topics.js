@@ -4,13 +4,14 @@ import { ApiError, call, session, toApiError } from "../api.js";
 import { sparkline } from "../charts.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate, words } from "../format.js";
+import { byteRate, bytes, exact, rate, words } from "../format.js";
 import { load } from "../poll.js";
 import { href, parameter } from "../route.js";
 import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
 import {
   badge,
   changeButton,
+  count,
   empty,
   field,
   input,
@@ -19,6 +20,7 @@ import {
   pageHeader,
   partialNotice,
   select,
+  starting,
   toggle,
 } from "../widgets.js";
 import { DURABILITIES, DURABILITY_HINT } from "./configs.js";
@@ -72,9 +74,10 @@ export const topicsPage = () => () => {
     "aria-keyshortcuts": "n",
   });
   const body = loaded(topics, (list) => {
-    if (list.total === 0)
-      return filter ? empty("No topic matches", "Try a shorter filter.") : noTopics();
-    return pagedTable(Object.values(TOPIC_COLUMNS), list, (it) => it.name, state);
+    if (list.total > 0)
+      return pagedTable(Object.values(TOPIC_COLUMNS), list, (it) => it.name, state);
+    if (!filter || list.is_starting) return noTopics(list);
+    return empty("No topic matches", "Try a shorter filter.");
   });
   const tools = h(
     "header",
@@ -83,13 +86,15 @@ export const topicsPage = () => () => {
     toggle("Internal topics", "internal"),
   );
   return [
-    pageHeader("Topics", topics.data && plural(topics.data.total, "topic"), create),
+    pageHeader("Topics", count(topics.data, "topic"), create),
     partialNotice(topics.data, "the rates and sizes may be too low"),
     h("section.card", {}, tools, body),
   ];
 };
 
-export function noTopics() {
+/** @param {List<TopicRow>} list */
+export function noTopics(list) {
+  if (list.is_starting) return starting();
   const line = "thalweg topic create orders --partitions 6";
   return session.login_required
     ? empty("No topics to show", "There are none, or your ACLs hide them. To create one:", line)
