@@ -13,15 +13,14 @@ const TWINS = { name: "twins", partitions: 28 };
 const button = (tab, name, within = "main") =>
   tab.page.locator(within).getByRole("button", { name, exact: true });
 
-/** Starts two members with one client id. They commit nothing by themselves. */
+/** Starts two members with one client id. */
 function startTwins(workload) {
   const { name } = TWINS;
   const start = async () => {
     const consumer = workload.client(name).consumer({ groupId: name, heartbeatInterval: 500 });
     await consumer.connect();
     await consumer.subscribe({ topic: name });
-    await consumer.run({ autoCommit: false, eachBatch: async () => {} });
-    return consumer;
+    await consumer.run({ eachBatch: async () => {} });
   };
   return Promise.all([start(), start()]);
 }
@@ -161,17 +160,14 @@ module.exports = {
 
   async "members with one client id differ, and list their partitions in order"(world) {
     const { cluster, tab } = world;
-    const twins = await world.twins;
-    await eventually(() =>
-      twins[0].commitOffsets([{ topic: TWINS.name, partition: 0, offset: "0" }]),
-    );
+    await world.twins;
     await tab.go(`groups/${TWINS.name}`);
 
     await eventually(async () => {
       const { members } = await cluster.command("group describe", TWINS.name);
       const shown = (await tab.rows(card("Members"), "Member id")).flat();
       assert.deepEqual(shown.sort(), members.map((it) => it.member).sort());
-      assert.equal(await tab.page.getByText("and 2 more").count(), twins.length);
+      assert.equal(await tab.page.getByText("and 2 more").count(), 2);
     });
     await tab.shows(/twins on 127.0.0.1\s+twins-\S+/, card("Offsets"));
     const row = `${card("Members")} tr:has-text("twins 0,")`;

@@ -45,10 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_assets_take_less_than_220_kib() {
+    fn the_assets_take_less_than_216_kib() {
         let bytes: usize = ASSETS.iter().map(|(_, bytes)| bytes.len()).sum();
 
-        assert!(bytes < 220 << 10, "{bytes} bytes");
+        assert!(bytes < 216 << 10, "{bytes} bytes");
     }
 
     #[test]

@@ -65,7 +65,7 @@ function details(it) {
         stat("New connections", rate(it.new_connections_per_second)),
         stat("New producer ids", rate(it.new_producer_ids_per_second)),
         stat("Requests", rate(it.requests_per_second), `${rate(it.errors_per_second)} errors`),
-        stat("Throttled", percent(it.throttled_share), "of the time, by a quota"),
+        stat("Throttled", percent(it.throttled_share), "of the time"),
         stat("Own core", percent(it.own_core_share), "of its requests"),
       ],
     ),
@@ -78,7 +78,7 @@ const section = (title, topics, stats) =>
 
 /** @param {ProducerFigures} it */
 function producerStats(it) {
-  const age = it.age_seconds === null ? "its clock is off, or it sets event times" : "of records";
+  const age = it.age_seconds === null ? "as with a wrong clock or event times" : "of records";
   return [
     stat("Writes", rate(it.records_per_second), byteRate(it.bytes_per_second)),
     stat("Age on arrival", delay(it.age_seconds), age),
@@ -90,7 +90,7 @@ function producerStats(it) {
 
 /** @param {ConsumerFigures} it */
 function consumerStats(it) {
-  const readable = it.readable_seconds === null ? "it replays, or got no records" : "when fetched";
+  const readable = it.readable_seconds === null ? "as in a replay, or while idle" : "when fetched";
   return [
     stat("Reads", rate(it.records_per_second), byteRate(it.bytes_per_second)),
     stat("Readable for", delay(it.readable_seconds), readable),
