@@ -36,6 +36,8 @@ class Fault(NamedTuple):
 PRODUCE = 'thalweg_request_seconds_bucket{api="Produce",le="%s"}'
 FETCH = 'thalweg_request_seconds_bucket{api="Fetch",le="%s"}'
 TURNS = 'thalweg_turn_seconds_bucket{le="%s"}'
+DELAY = 'thalweg_topic_%s_seconds_bucket{topic="t",le="%s"}'
+DELAY_PARTS = ("before_broker", "until_commit", "until_fetch")
 LAG = 'thalweg_group_lag_seconds{group="g",topic="t"}'
 STALLED = 'thalweg_group_status{group="g",status="stalled"}'
 HELD = 'thalweg_cleanup_held{reason="%s"}'
@@ -59,6 +61,8 @@ HEALTHY: dict[str, float | Rate] = {
     # A fetch waits for as long as its client wishes.
     FETCH % "0.5": Rate(0), FETCH % "1": Rate(100), FETCH % "+Inf": Rate(100),
     **{TURNS % bound: Rate(100) for bound in ("0.01", "0.025", "+Inf")},
+    **{DELAY % (part, bound): Rate(100)
+       for part in DELAY_PARTS for bound in ("0.1", "0.25", "+Inf")},
     LAG: 290,
     DISK_AGE: 400,
     'thalweg_group_status{group="g",status="ok"}': 1,
@@ -91,6 +95,7 @@ FAULTS: list[tuple[str, Fault]] = [
     ("RemoteRecordsMissing", Fault(0, {"thalweg_remote_missing_ranges": 1})),
     ("ProduceSlow", Fault(10, {PRODUCE % "0.5": Rate(50)})),
     ("EventLoopSlow", Fault(5, {TURNS % "0.01": Rate(50)})),
+    *(("RecordsSlow", Fault(10, {DELAY % (part, "0.1"): Rate(50)})) for part in DELAY_PARTS),
     ("GroupLagging", Fault(5, {LAG: 310})),
     ("GroupLagging", Fault(5, {'thalweg_group_lag_seconds{overflow="true"}': 310})),
     ("GroupNearDiskRetention", Fault(1, {DISK_AGE: 360})),

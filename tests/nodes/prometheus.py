@@ -56,7 +56,7 @@ RECORD_BYTES = 900_000
 #: The nodes in the order in which they are killed. The last one stays, and its disk gets full.
 FIRST, SECOND, LAST = 1, 2, 3
 #: These depend on the machine, or on the elections of a start.
-MAY_ALWAYS_FIRE = {"DiskSpaceLow", "ProduceSlow", "EventLoopSlow", "LeadersFlapping"}
+MAY_ALWAYS_FIRE = {"DiskSpaceLow", "ProduceSlow", "RecordsSlow", "EventLoopSlow", "LeadersFlapping"}
 
 http = build_opener(ProxyHandler({}))
 
