@@ -20,6 +20,7 @@ step_format() {
 
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     tests/nodes/{dead_node,mixed_calls,run_faults,upgrade_refused}.py tests/clients/test_failover.py
+    tests/clients/pipeline.py tests/nodes/slow_{clients,pipelines}.py
     loadgen/cross_check_pipeline.py benches/tail_causes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{beside_mirror,feature_times,kafka_nodes}.py tests/nodes/mirror_*.py
@@ -52,8 +53,8 @@ step_shell_lint() {
 }
 
 step_go_lint() {
-    (cd tests/clients/go && go_tool vet ./security ./reader ./mixed ./fixed_rate ./failover) ||
-        return 1
+    (cd tests/clients/go && go_tool vet ./security ./reader ./mixed ./fixed_rate ./failover \
+        ./pipeline) || return 1
     # To vet this one file, Go would compile the whole Collector.
     ! "$(go_tool env GOROOT)/bin/gofmt" -d tests/clients/collector tests/engine/drivers | grep .
 }

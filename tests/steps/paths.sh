@@ -21,6 +21,7 @@ on_change 'src/mirror src/cli/mirror' mirror_move mirror_secured mirror_kept mir
 on_change 'src/tier src/mirror/tiering.rs' tiered_move
 on_change 'src/client/nonblocking src/client/compare' mirror_cases
 on_change 'src/console src/docs/http-api.md' console_manage http_api
+on_change 'src/console/figures' slow_clients
 on_change 'src/schema' decoding
 on_change 'src/schema/protobuf/otlp.rs src/docs/metrics-pipeline.md' metrics_pipeline
 on_change 'src/cli/monitoring src/shard/metrics' prometheus
@@ -42,6 +43,7 @@ on_change 'tests/rig' rig_trial kills_bite cuts_bite ledger_bites
 on_change 'tests/differential' differential_three decisions
 on_change 'tests/browser' console_manage
 on_change 'tests/clients/collector tests/nodes/metrics_pipeline.py' metrics_pipeline
+on_change 'tests/nodes/slow_[cp]* tests/clients/pipeline.py tests/clients/*/[Pp]ipeline*' slow_clients
 on_change 'tests/rdkafka' rdkafka
 on_change 'tests/nodes/harness' racks members storm
 on_change 'tests/nodes/memory_*' memory_cap memory_replay

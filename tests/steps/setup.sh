@@ -244,6 +244,6 @@ build_clients() {
     ! is_available java || javac -cp "$TOOL_JARS/*:$APPLICATIONS/*" -d "$TARGET/tests/java" \
         tests/clients/java/*.java || return 1
     ! have go || (cd tests/clients/go && go_tool build -o "$TARGET/tests/go/" ./franz ./sarama \
-        ./writer ./reader ./transaction_writer ./members ./mixed ./security &&
+        ./writer ./reader ./transaction_writer ./members ./mixed ./security ./pipeline &&
         go_tool test -c -o "$TARGET/tests/go/" ./failover)
 }
