@@ -1,4 +1,4 @@
-//! Tests of `thalweg top` against a real broker, once and on a terminal.
+//! Tests of `thalweg top`, once and on a terminal, and of the other commands that read the console.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
@@ -57,6 +57,51 @@ fn assert_ends((code, text): (i32, String), expected_code: i32, expected: &str) 
         "{code}: {text}"
     );
     assert!(!text.contains("s3cret"), "{text}");
+}
+
+#[test]
+fn clients_and_a_topic_s_traffic_are_listed_and_described() {
+    let scratch = Scratch::new("clients");
+    let broker = Broker::start(&scratch.path("data"), &FLAGS);
+    let (url, id) = (console_of(&broker), "a\x1b[2J\n&b");
+    let run = |words: &[&str]| {
+        let mut command = isolated(THALWEG);
+        let output = command
+            .args(words)
+            .args(["--console", &url])
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat());
+        (output.status.code().unwrap(), text.unwrap())
+    };
+    let (mut client, mut named) = (broker.connect(), broker.connect());
+    client.create_topic("orders", 2);
+    client.produce("orders", 1, Some(batch_of(&[b"1", b"2", b"3"])));
+    named.send_raw(&encode(&MetadataRequest::default(), 9, 1, id).unwrap());
+    named.receive();
+    drop((client, named));
+
+    let found = |words: &str, pointer: &str| {
+        wait_for(pointer, || {
+            let words = Vec::from_iter(words.split(' ').chain(["--format", "json"]));
+            let json: Value = run(&words).1.parse().ok()?;
+            json.pointer(pointer).filter(|it| !it.is_null()).cloned()
+        })
+    };
+
+    let per_batch = "/rows/0/producer/records_per_batch";
+    assert_eq!(found("client list --topic orders", per_batch), 3.0);
+    assert_eq!(found(&format!("client describe {id}"), "/0/client_id"), id);
+    assert_eq!(found("topic traffic orders", "/partitions/1/share"), 1.0);
+    assert_ends(run(&["client", "list"]), 0, r"a\u{1b}[2J\n&b");
+    assert_ends(
+        run(&["client", "describe", id]),
+        0,
+        r"Client: a\u{1b}[2J\n&b",
+    );
+    assert_ends(run(&["topic", "traffic", "orders"]), 0, "100 %");
+    assert_ends(run(&["client", "describe", "absent"]), 1, "no client");
+    assert_ends(run(&["topic", "traffic", "a/b"]), 1, "no topic");
 }
 
 #[test]

@@ -2,12 +2,15 @@
 //!
 //! A `Reading` is rebuilt whenever metrics are published, which does not scale to thousands of
 //! names. An `Activity` is reported only after it has changed, and replaces the same shard's last
-//! report of its subject.
+//! report of its subject. Only `ClientActivity` and `RecentTraffic` add to the earlier ones.
 
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use super::client_activity::ClientActivity;
+use super::delays::{Delay, DelayHistogram};
 use super::id::NodeId;
+use super::map::IdMap;
 use super::stages::StageReport;
 use super::time::{Ticks, WallMs};
 
@@ -43,38 +46,6 @@ pub struct TopicShape {
     pub is_internal: bool,
 }
 
-/// A client connection's totals since it came to this shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientActivity {
-    /// The connection, which is unique within the shard.
-    pub id: u64,
-    /// The principal's name, such as `ANONYMOUS`.
-    pub user: Arc<str>,
-    pub client_id: Arc<str>,
-    /// The client's IP address.
-    pub host: Arc<str>,
-    /// The name and version from ApiVersions (KIP-511), or empty.
-    pub software: Arc<str>,
-    pub counts: ClientCounts,
-    /// Some topics that the connection has recently produced to.
-    pub produces: Vec<Arc<str>>,
-    /// Some topics that the connection has recently fetched from.
-    pub consumes: Vec<Arc<str>>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientCounts {
-    pub requests: u64,
-    pub in_bytes: u64,
-    pub out_bytes: u64,
-    /// The time for which quotas have throttled the connection.
-    pub throttled_ms: u64,
-    /// Requests for a leader or coordinator whose partitions are all on the connection's shard.
-    pub routed_own: u64,
-    /// Requests that crossed the mesh to another shard.
-    pub routed_mesh: u64,
-}
-
 /// An operation that the ACLs have denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Denial {
@@ -95,6 +66,41 @@ pub struct TopicActivity {
     pub stored_bytes: u64,
     /// `None` unless this shard has a tiered replica of the topic.
     pub remote: Option<RemoteSize>,
+    pub recent: RecentTraffic,
+}
+
+/// A topic's traffic on a shard since the last report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecentTraffic {
+    /// The partitions that producers have written to.
+    pub partitions: IdMap<u32, PartitionCounts>,
+    /// Indexed by `Delay`, and estimated from samples.
+    pub delays: Option<Box<[DelayHistogram; Delay::ALL.len()]>>,
+}
+
+impl RecentTraffic {
+    pub fn delay(&mut self, delay: Delay) -> &mut DelayHistogram {
+        &mut self.delays.get_or_insert_default()[delay as usize]
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionCounts {
+    pub records: u64,
+    pub bytes: u64,
+    pub batches: u64,
+    /// The uncompressed batches whose first record has a key.
+    pub keyed_batches: u64,
+}
+
+impl AddAssign for PartitionCounts {
+    #[inline]
+    fn add_assign(&mut self, more: Self) {
+        self.records += more.records;
+        self.bytes += more.bytes;
+        self.batches += more.batches;
+        self.keyed_batches += more.keyed_batches;
+    }
 }
 
 /// What some partitions of a topic have in the object store, according to their leaders.
@@ -169,6 +175,20 @@ pub struct GroupActivity {
     /// The other topics, in which a partition's leader does not answer, sorted too. That partition
     /// counts with the records that it was last known to have, so the lag may be larger.
     pub partial_lags: Vec<TopicLag>,
+    /// Slowest first.
+    pub slow_members: Vec<SlowMember>,
+}
+
+/// A member that falls behind while another of its group keeps up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct SlowMember {
+    pub member_id: Arc<str>,
+    pub client_id: Arc<str>,
+    pub host: Arc<str>,
+    /// The partition of its oldest uncommitted record, and for how long that has been readable.
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub delay_ms: u64,
 }
 
 impl GroupActivity {

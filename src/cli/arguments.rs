@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::acl::AclCommand;
 use super::balance::Balance;
+use super::client::{Client, Source};
 use super::config::Config;
 use super::demote::Demotion;
 use super::doctor::Doctor;
@@ -92,6 +93,9 @@ pub enum Command {
     /// List, describe and delete consumer groups and reset their offsets, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg group describe billing")]
     Group(Group),
+    /// List and describe clients, and find the one that makes a pipeline slow, through the console.
+    #[command(subcommand, after_help = "Example:\n  thalweg client list")]
+    Client(Client),
     /// List, describe and abort transactions, which can block consumers, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg transaction list")]
     Transaction(Transaction),
@@ -259,6 +263,14 @@ pub enum Topic {
         name: Option<String>,
         #[command(flatten)]
         broker: Broker,
+    },
+    /// Show where a topic's records spend their time, and each partition's rate, through the
+    /// console.
+    #[command(after_help = "Example:\n  thalweg topic traffic orders")]
+    Traffic {
+        name: String,
+        #[command(flatten)]
+        source: Source,
     },
     /// Add partitions to a topic, and change its configs.
     #[command(

@@ -35,6 +35,17 @@ Unlike the metric, it includes deleted offsets and trailing markers, as Kafka's 
 or null in JSON, if the group has no offsets, if any of its partitions is unknown, or on Kafka
 before 3.0.";
 
+pub(crate) const CLIENT_LIST: &str = "\
+Example:
+  thalweg client list --topic orders
+
+A client is a user, a client id and a host. The figures are means of the last minute:
+  age           the age of its records when they arrive; unknown if its clock is off, or if its
+                timestamps are event times
+  readable for  how long records have been readable when it gets them; unknown during a replay
+
+Findings judge the last 20 s. The JSON is that of the API's route clients.";
+
 pub(crate) const ACL_EXPLAIN: &str = "\
 Example:
   thalweg acl explain --user alice --producer --topic orders

@@ -10,6 +10,7 @@
 pub mod acl;
 pub mod arguments;
 pub mod balance;
+pub mod client;
 pub mod command_config;
 mod command_hints;
 mod command_line;
@@ -42,6 +43,7 @@ pub mod tier;
 pub mod time;
 pub mod top;
 pub mod topic;
+mod topic_traffic;
 pub mod transaction;
 pub mod user;
 pub mod verify;
@@ -180,6 +182,7 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
         Command::Consume(options) => consume::run_with(&options, connector, decoding),
         Command::Config(command) => config::run(&command, connector),
         Command::Group(command) => group::run(&command, connector),
+        Command::Client(command) => client::run(&command, connector),
         Command::Transaction(command) => transaction::run(&command, connector),
         Command::Secure(command) => secure::run(&command),
         Command::User(command) => user::run(&command, connector),

@@ -1,4 +1,5 @@
-//! `thalweg topic`: create, list, describe, alter, delete. `replicate` has a file of its own.
+//! `thalweg topic`: create, list, describe, alter, delete. `replicate` and `traffic` have files of
+//! their own.
 
 use std::io::{IsTerminal, Write};
 use std::time::Instant;
@@ -8,7 +9,7 @@ use serde_json::json;
 use super::arguments::{Broker, Output, Topic};
 use super::durability::{self, Durability};
 use super::table::{Table, cell};
-use super::{Failure, print_line, replicate};
+use super::{Failure, print_line, replicate, topic_traffic};
 use thalweg_client::admin::configs::{Changes, ConfigResource};
 use thalweg_client::admin::partition_stats::Logs;
 use thalweg_client::admin::{TopicCounts, name_of};
@@ -41,6 +42,7 @@ pub fn run(command: &Topic, connector: &Connector) -> Result<u8, Failure> {
             let shows_durability = name.is_some() || std::io::stdout().is_terminal();
             describe(name.as_deref(), broker, connector, shows_durability)
         }
+        Topic::Traffic { name, source } => topic_traffic::run(name, source, connector),
         Topic::Alter {
             name,
             partitions,

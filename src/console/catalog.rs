@@ -30,6 +30,7 @@ const ROUTES: &[Route] = &[
     route(Get, "topics/{topic}")
         .needs("Describe on the topic, and DescribeConfigs for its configs"),
     route(Delete, "topics/{topic}").needs("Delete on the topic"),
+    route(Get, "topics/{topic}/traffic").needs("Describe on the topic"),
     route(Post, "topics/{topic}/configs").needs("AlterConfigs on the topic"),
     route(Post, "topics/{topic}/partitions").needs("Alter on the topic"),
     route(Post, "topics/{topic}/empty").needs("Delete on the topic"),

@@ -52,6 +52,7 @@ impl Collector {
             Activity::Clock(ticks) => self.clock = ticks,
             Activity::Topic(topic) => {
                 let added = self.topics.update(shard, &topic, now);
+                (self.changes.topic_minutes).add(&topic.name, topic.recent, at);
                 self.changes.on_topic(shard, topic.name, added, at);
             }
             Activity::TopicShape(shape) => {
@@ -61,6 +62,7 @@ impl Collector {
                 self.topics.remove(shard, &name);
                 if shard == ShardId(0) {
                     self.shapes.insert(name.clone(), None);
+                    self.changes.topic_minutes.remove(&name);
                 }
                 (self.changes).on_topic(shard, name, TopicCounts::default(), at);
             }
@@ -73,8 +75,8 @@ impl Collector {
                 self.changes.on_group(name);
             }
             Activity::Stages(stages) => self.stages.update(shard, *stages),
-            Activity::Client(client) => self.changes.on_connection(shard, *client, at),
-            Activity::ClientRemoved(id) => drop(self.changes.remove_connection(shard, id)),
+            Activity::Client(client) => self.changes.clients.on_report(shard, *client, at),
+            Activity::ClientRemoved(id) => self.changes.clients.on_removed(shard, id),
             Activity::Denial(denial) => {
                 self.denials.truncate(DENIALS_MAX - 1);
                 self.denials.push_front(denial_to_json(&denial));

@@ -94,15 +94,32 @@ fn add(out: &mut String, shard: ShardId, reading: &Reading) {
 }
 
 pub(super) fn add_histogram(out: &mut String, name: &str, labels: &str, spread: &SpanHistogram) {
+    let bounds = BUCKET_BOUNDS.map(|bound| seconds(bound.0));
+    add_buckets(
+        out,
+        (name, labels),
+        &bounds,
+        &spread.counts,
+        seconds(spread.sum_ns),
+    );
+}
+
+/// Appends a histogram's samples. `counts` are not cumulative, and end with that above all bounds.
+pub(super) fn add_buckets(
+    out: &mut String,
+    (name, labels): (&str, &str),
+    bounds: &[f64],
+    counts: &[u64],
+    sum: f64,
+) {
     let mut below = 0;
-    for (bound, count) in BUCKET_BOUNDS.iter().zip(spread.counts) {
+    for (bound, count) in bounds.iter().zip(counts) {
         below += count;
-        let bound = seconds(bound.0);
         let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {below}");
     }
-    let all = spread.count();
+    let all: u64 = counts.iter().sum();
     let _ = writeln!(out, "{name}_bucket{{{labels},le=\"+Inf\"}} {all}");
-    let _ = writeln!(out, "{name}_sum{{{labels}}} {}", seconds(spread.sum_ns));
+    let _ = writeln!(out, "{name}_sum{{{labels}}} {sum}");
     let _ = writeln!(out, "{name}_count{{{labels}}} {all}");
 }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_base::activity::{RemoteSize, TopicActivity, TopicCounts};
+use thalweg_base::delays::{DELAY_BOUNDS_MS, DELAY_FIELDS, Delay};
 use thalweg_base::limits::TOPIC_SERIES_MAX;
 use thalweg_base::{Metric, ShardId, WallMs};
 
 use super::labels::Labels;
-use super::text::add_samples;
+use super::text::{add_buckets, add_header, add_samples, labels};
 
 type Counter = (Metric, fn(&TopicCounts) -> u64);
 
@@ -69,6 +70,30 @@ static BUSY: Metric = Metric::gauge(
 )
 .by(&["topic"]);
 
+/// Indexed by `Delay`.
+static DELAYS: [Metric; 3] = [
+    Metric::histogram(
+        "thalweg_topic_before_broker_seconds",
+        "Age of records on arrival, from samples. Records are left out if their producer's clock \
+         is off, or if their timestamps are event times.",
+    )
+    .by(&["topic"]),
+    Metric::histogram(
+        "thalweg_topic_until_commit_seconds",
+        "Time from the arrival of records until consumers can read them, from samples.",
+    )
+    .by(&["topic"]),
+    Metric::histogram(
+        "thalweg_topic_until_fetch_seconds",
+        "Time for which records have been readable when a Fetch gets them, from samples. Replays \
+         and share groups are left out.",
+    )
+    .by(&["topic"]),
+];
+
+/// The numbers of a `DelayHistogram` for each `Delay`. An integer sum would overflow within days.
+type DelayTotals = Option<Box<[[f64; DELAY_FIELDS]; Delay::ALL.len()]>>;
+
 /// The topics of this node.
 #[derive(Debug)]
 pub(super) struct Topics {
@@ -76,6 +101,7 @@ pub(super) struct Topics {
     labels: Labels<Arc<str>>,
     /// The traffic of topics while they had no series of their own.
     overflow: TopicCounts,
+    overflow_delays: DelayTotals,
     /// The topics whose owners were busy in the last second.
     pub busy: Vec<Arc<str>>,
 }
@@ -87,6 +113,7 @@ struct Topic {
     /// The traffic since the topic got its series. It is summed from differences, so that it does
     /// not fall while the shards remove a deleted topic one after the other.
     counts: TopicCounts,
+    delays: DelayTotals,
 }
 
 impl Topic {
@@ -101,6 +128,7 @@ impl Default for Topics {
             topics: BTreeMap::new(),
             labels: Labels::new(TOPIC_SERIES_MAX),
             overflow: TopicCounts::default(),
+            overflow_delays: None,
             busy: Vec::new(),
         }
     }
@@ -117,13 +145,19 @@ impl Topics {
         let added = report.counts.since(last.unwrap_or_default().0);
         let is_active = added != TopicCounts::default();
         let evicted = self.labels.admit(name, is_active.then_some(now));
-        if self.labels.contains(name) {
-            topic.counts += added;
-        } else {
-            self.overflow += added;
+        let (counts, totals) = match self.labels.contains(name) {
+            true => (&mut topic.counts, &mut topic.delays),
+            false => (&mut self.overflow, &mut self.overflow_delays),
+        };
+        *counts += added;
+        if let Some(delays) = &report.recent.delays {
+            let totals = totals.get_or_insert_default().as_flattened_mut();
+            for (total, more) in totals.iter_mut().zip(delays.iter().flat_map(|it| it.0)) {
+                *total += more as f64;
+            }
         }
         if let Some(topic) = evicted.and_then(|name| self.topics.get_mut(&name)) {
-            topic.counts = TopicCounts::default();
+            (topic.counts, topic.delays) = Default::default();
         }
         added
     }
@@ -181,5 +215,21 @@ impl Topics {
         let is_busy = |name: [Option<&str>; 1]| self.busy.iter().any(|it| name == [Some(&**it)]);
         let busy = Vec::from_iter(names.map(|name| (name, is_busy(name))));
         add_samples(out, &BUSY, &busy, |is_busy| Some(u64::from(*is_busy)));
+        self.render_delays(out);
+    }
+
+    /// Appends the histograms of the topics that have had a sample.
+    fn render_delays(&self, out: &mut String) {
+        let bounds = DELAY_BOUNDS_MS.map(|bound| bound as f64 / 1e3);
+        for (index, metric) in DELAYS.iter().enumerate() {
+            add_header(out, metric);
+            let named = self.topics.iter().map(|it| (Some(&**it.0), &it.1.delays));
+            for (name, totals) in named.chain([(None, &self.overflow_delays)]) {
+                if let Some([counts @ .., micros]) = totals.as_ref().map(|it| it[index]) {
+                    let (labels, counts) = (labels(metric, &[name]), counts.map(|it| it as u64));
+                    add_buckets(out, (metric.name, &labels), &bounds, &counts, micros / 1e6);
+                }
+            }
+        }
     }
 }

@@ -71,5 +71,5 @@ pub use config::{
 pub use context::{Effects, Write, WriteId};
 pub use coordinator::Groups;
 pub use error::GroupError;
-pub use progress::{CommittedOffset, GroupProgress};
+pub use progress::{AssignedMember, CommittedOffset, GroupProgress};
 pub use request::{Caller, GroupRequest, GroupResponse, TxnProducer};

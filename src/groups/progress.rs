@@ -3,11 +3,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use uuid::Uuid;
 
 use super::coordinator::Groups;
 use super::group::Group;
-use super::request::GroupId;
+use super::request::{GroupId, MemberId};
 use super::state::State;
 
 /// A group's committed offset in one partition.
@@ -32,7 +33,44 @@ pub struct GroupProgress {
     pub offsets_version: Option<u64>,
 }
 
+/// A member of a classic or a consumer group, and its partitions.
+#[derive(Clone, Debug, Default)]
+pub struct AssignedMember {
+    pub id: MemberId,
+    pub client_id: Arc<str>,
+    pub host: Arc<str>,
+    /// The assignment in a classic group, as its leader has encoded it.
+    pub assignment: Bytes,
+    /// The partitions in a consumer group.
+    pub owned: Vec<(Uuid, i32)>,
+}
+
 impl Groups {
+    /// Returns a group's members. A classic group has none while it rebalances.
+    pub fn assigned_members(&self, id: &str) -> Vec<AssignedMember> {
+        let Some(group) = self.groups.get(id) else {
+            return Vec::new();
+        };
+        let is_stable = matches!(group.state, State::Stable { .. });
+        let classic = group.members.values().filter(|_| is_stable);
+        let classic = classic.map(|member| AssignedMember {
+            id: member.id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.client_host.clone(),
+            assignment: member.assignment.clone(),
+            owned: Vec::new(),
+        });
+        let modern = group.consumer.iter().flat_map(|it| it.members.iter());
+        let modern = modern.map(|(id, member)| AssignedMember {
+            id: id.clone(),
+            client_id: member.profile.client_id.clone(),
+            host: member.profile.client_host.clone(),
+            assignment: Bytes::new(),
+            owned: member.current.owned().collect(),
+        });
+        classic.chain(modern).collect()
+    }
+
     /// Returns the first group id within the bound.
     pub fn first_id(&self, from: Bound<&str>) -> Option<&GroupId> {
         let mut groups = self.groups.range::<str, _>((from, Bound::Unbounded));

@@ -511,6 +511,11 @@ impl Partitions {
         })
     }
 
+    #[inline]
+    pub fn high_watermark(&self, stream: StreamId) -> Option<Offset> {
+        Some(self.find(stream)?.high_watermark)
+    }
+
     pub fn facts(&self, journal: &Journal, stream: StreamId) -> Option<PartitionFacts> {
         let partition = self.find(stream)?;
         Some(PartitionFacts {

@@ -366,7 +366,7 @@ impl Shard {
         while let Some(timer) = self.turn.timers.pop_due(self.turn.now.ticks) {
             let (replicas, image, turn) = (&self.replicas, self.metadata.image(), &mut self.turn);
             match timer {
-                Timer::FetchDeadline(token) => self.fetch_deadline(token),
+                Timer::FetchDeadline(token) => self.on_fetch_timer(token),
                 Timer::Connection(id) => {
                     (self.clients.connections).check_timeouts(id, turn.now.ticks, &mut turn.timers)
                 }

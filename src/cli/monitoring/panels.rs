@@ -8,6 +8,7 @@ use super::promql::{
 // The limits of the alerts in `rules.yml`.
 const SLOW_PRODUCE: Limit = Limit::From(0.5);
 const SLOW_TURN: Limit = Limit::From(0.01);
+const SLOW_RECORDS: Limit = Limit::From(0.1);
 const LAGGING: Limit = Limit::From(300.0);
 const OLD_TRANSACTION: Limit = Limit::From(300.0);
 const LOW_SPACE: Limit = Limit::Below(0.1);
@@ -196,7 +197,28 @@ fn topics() -> Vec<Panel> {
             .about("Batches sent to consumers, without replication, for the 20 busiest topics."),
         by_topic("Stored bytes", "bytes", stored)
             .about("The 20 largest topics, with all their replicas on the selected nodes."),
+        delay(
+            "Before the broker, p99",
+            "thalweg_topic_before_broker_seconds_bucket",
+        )
+        .about("Age of records on arrival. `thalweg client list` names slow clients."),
+        delay(
+            "Until the commit, p99",
+            "thalweg_topic_until_commit_seconds_bucket",
+        )
+        .about("Time from the arrival of records until consumers can read them."),
+        delay(
+            "Until the fetch, p99",
+            "thalweg_topic_until_fetch_seconds_bucket",
+        )
+        .about("Time for which records have been readable when a consumer gets them."),
     ]
+}
+
+/// Returns a panel of the 20 topics with the longest delay, where that is known.
+fn delay(title: &'static str, buckets: &str) -> Panel {
+    let (legend, query) = p99("topic", buckets, &[NODE, TOPIC].concat());
+    lines(title, "s", (legend, format!("topk(20, {query})"))).bad(SLOW_RECORDS)
 }
 
 fn groups() -> Vec<Panel> {

@@ -98,6 +98,25 @@ groups:
             Group {{ or $labels.group "(overflow)" }} is {{ $value | humanizeDuration }} behind in
             topic {{ or $labels.topic "(overflow)" }}.
           description: "`thalweg group describe` shows its members and the lag of each partition."
+      # An example for a target of 100 ms. Add a matcher for the topics that have this target.
+      - alert: ThalwegRecordsSlow
+        expr: >-
+          (label_replace(histogram_quantile(0.99, sum by (job, topic, le)
+          (rate(thalweg_topic_before_broker_seconds_bucket[5m]))),
+          "part", "before the broker", "", "")
+          or label_replace(histogram_quantile(0.99, sum by (job, topic, le)
+          (rate(thalweg_topic_until_commit_seconds_bucket[5m]))),
+          "part", "until the commit", "", "")
+          or label_replace(histogram_quantile(0.99, sum by (job, topic, le)
+          (rate(thalweg_topic_until_fetch_seconds_bucket[5m]))),
+          "part", "until the fetch", "", "")) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Records of topic {{ or $labels.topic "(overflow)" }} take
+            {{ $value | humanizeDuration }} {{ $labels.part }} at p99.
+          description: "`thalweg client list` names the client that causes it, and the setting."
       - alert: ThalwegGroupNearDiskRetention
         expr: >-
           max by (job, group, topic) (thalweg_group_lag_seconds) / on (job) group_left ()

@@ -72,7 +72,7 @@ impl Api {
 
     /// Returns the overview, and the first `limit` rows of each list of `view`, by the names of
     /// their routes. A list that the user may not see is null.
-    pub fn snapshot(&mut self, view: &View, limit: usize) -> Result<Value, Failure> {
+    pub(super) fn snapshot(&mut self, view: &View, limit: usize) -> Result<Value, Failure> {
         let mut snapshot = json!({ "overview": self.get("overview", &[])? });
         let limit = limit.to_string();
         for section in view.sections() {
@@ -99,17 +99,28 @@ impl Api {
         Ok(snapshot)
     }
 
+    /// Returns a route's response, and fails if the user may not see it.
+    pub fn require(&mut self, route: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
+        let reply = self.call_logged_in(route, query)?;
+        self.body_of(reply)
+    }
+
     fn get(&mut self, route: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
-        let mut reply = self.call(route, query)?;
-        // The session has expired, or the node has restarted.
-        if reply.status == UNAUTHORIZED {
-            self.log_in()?;
-            reply = self.call(route, query)?;
-        }
+        let reply = self.call_logged_in(route, query)?;
         match reply.status {
             FORBIDDEN if route != "overview" => Ok(Value::Null),
             _ => self.body_of(reply),
         }
+    }
+
+    fn call_logged_in(&mut self, route: &str, query: &[(&str, &str)]) -> Result<Reply, Failure> {
+        let reply = self.call(route, query)?;
+        if reply.status != UNAUTHORIZED {
+            return Ok(reply);
+        }
+        // The session has expired, or the node has restarted.
+        self.log_in()?;
+        self.call(route, query)
     }
 
     fn log_in(&mut self) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 //! make the text, and `live` redraws it.
 
 mod api;
-mod columns;
+pub(crate) mod columns;
 mod live;
 mod render;
 mod view;
@@ -21,13 +21,30 @@ use api::Api;
 use columns::Section;
 use view::View;
 
-/// Flags of `top`.
+/// Flags of every command that reads the console's API.
 #[derive(Args, Clone, Debug)]
-pub struct Top {
+pub struct ConsoleFlags {
     /// The console of any node, as 'thalweg serve' prints it.
     #[arg(long, value_name = "URL", default_value = DEFAULT_ADDRESS)]
     #[arg(env = "THALWEG_CONSOLE_URL", hide_env_values = true)]
     console: String,
+    /// Send the password to a console on another host even without TLS.
+    #[arg(long)]
+    allow_plaintext_login: bool,
+}
+
+impl ConsoleFlags {
+    pub(crate) fn connect(&self, connector: &Connector) -> Result<Api, Failure> {
+        let security = connector.security.clone();
+        Api::connect(&self.console, security, self.allow_plaintext_login)
+    }
+}
+
+/// Flags of `top`.
+#[derive(Args, Clone, Debug)]
+pub struct Top {
+    #[command(flatten)]
+    console: ConsoleFlags,
     /// Print the figures once. This is the default without a terminal.
     #[arg(long)]
     once: bool,
@@ -41,9 +58,6 @@ pub struct Top {
     #[arg(long, value_name = "N", default_value = "20")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1_000))]
     limit: u16,
-    /// Send the password to a console on another host even without TLS.
-    #[arg(long)]
-    allow_plaintext_login: bool,
     /// Output format; json prints the API's responses once.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     output: Output,
@@ -54,8 +68,7 @@ pub struct Top {
 /// # Errors
 /// No console responds at the start, or it refuses the login.
 pub fn run(top: Top, connector: &Connector) -> Result<(), Failure> {
-    let security = connector.security.clone();
-    let mut api = Api::connect(&top.console, security, top.allow_plaintext_login)?;
+    let mut api = top.console.connect(connector)?;
     let view = View::new(top.only, top.filter.unwrap_or_default());
     let snapshot = api.snapshot(&view, top.limit.into())?;
     let has_terminal = std::io::stdin().is_terminal()

@@ -17,7 +17,7 @@ fn topic(name: &str, in_records: u64, stored_bytes: u64) -> Activity {
         name: name.into(),
         counts,
         stored_bytes,
-        remote: None,
+        ..TopicActivity::default()
     })
 }
 
@@ -38,6 +38,7 @@ fn group(name: &str, lags: &[(&str, u64, Option<i64>)]) -> Activity {
         status: GroupStatus::Stalled,
         lags: lags.iter().map(lag).collect(),
         partial_lags: Vec::new(),
+        slow_members: Vec::new(),
     })
 }
 

@@ -3,27 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use thalweg_base::activity::{ClientActivity, ClientCounts, TopicCounts};
+use thalweg_base::activity::TopicCounts;
 use thalweg_base::{ShardId, Ticks};
 
+use super::client_table::ClientTable;
 use super::meter::{Meter, Seconds};
-use super::rows::{Change, ClientKey, ClientRow, Key, Rates, Row, TopicRow};
+use super::rows::{Change, Key, Rates, Row, TopicRow};
+use super::topic_table::TopicTable;
 use crate::groups::Groups;
 use crate::topics::Topics;
 
-type ConnectionId = (ShardId, u64);
-
-/// The subjects whose rows may change. An idle topic, group or client costs no time.
+/// The subjects whose rows may change. An idle topic or group costs no time.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// The topics that were reported in the last seconds, with the time of each shard's report.
     topics: BTreeMap<Arc<str>, (Meter<5>, BTreeMap<ShardId, Ticks>)>,
     groups: BTreeSet<Arc<str>>,
-    /// The clients that were reported in the last seconds.
-    clients: BTreeMap<ClientKey, Meter<6>>,
-    /// The last report of each open connection, and its time.
-    connections: BTreeMap<ConnectionId, (ClientActivity, Ticks)>,
-    connections_of: BTreeMap<ClientKey, BTreeSet<ConnectionId>>,
+    pub clients: ClientTable,
+    pub topic_minutes: TopicTable,
 }
 
 impl Changes {
@@ -43,41 +40,11 @@ impl Changes {
         self.groups.insert(name);
     }
 
-    pub fn on_connection(&mut self, shard: ShardId, report: ClientActivity, at: Ticks) {
-        let (id, key) = ((shard, report.id), key_of(&report));
-        let last = self.remove_connection(shard, report.id);
-        let mut added = amounts_of(report.counts);
-        let before = last.as_ref().map(|(last, _)| amounts_of(last.counts));
-        for (added, before) in added.iter_mut().zip(before.unwrap_or_default()) {
-            *added = added.saturating_sub(before);
-        }
-        let meter = self.clients.entry(key.clone()).or_default();
-        meter.add(added, last.map(|(_, at)| at), at);
-        self.connections_of.entry(key).or_default().insert(id);
-        self.connections.insert(id, (report, at));
-    }
-
-    /// Forgets a connection, and returns its last report and the time of that.
-    pub fn remove_connection(
-        &mut self,
-        shard: ShardId,
-        id: u64,
-    ) -> Option<(ClientActivity, Ticks)> {
-        let (report, at) = self.connections.remove(&(shard, id))?;
-        let key = key_of(&report);
-        let others = self.connections_of.get_mut(&key)?;
-        others.remove(&(shard, id));
-        if others.is_empty() {
-            self.connections_of.remove(&key);
-        }
-        self.clients.entry(key).or_default();
-        Some((report, at))
-    }
-
     /// Returns the rows that may have changed in `seconds`. They include every row with a rate.
     pub(super) fn take(
         &mut self,
         seconds: Seconds,
+        now: Ticks,
         topics: &Topics,
         groups: &Groups,
     ) -> Vec<Change> {
@@ -99,40 +66,8 @@ impl Changes {
             changes.push((Key::Topic(name.clone()), row.map(Row::Topic)));
             is_active
         });
-        self.clients.retain(|key, meter| {
-            let is_active = !meter.is_empty();
-            let mut row = ClientRow {
-                rates: Rates(meter.take_rates(seconds)),
-                ..ClientRow::default()
-            };
-            for id in self.connections_of.get(key).into_iter().flatten() {
-                let (report, _) = &self.connections[id];
-                row.connections += 1;
-                row.describe(&report.software, &report.produces, &report.consumes);
-            }
-            let row = (row.connections > 0).then_some(Row::Client(row));
-            changes.push((Key::Client(key.clone()), row));
-            is_active
-        });
+        self.clients.take(now, &mut changes);
+        self.topic_minutes.take(now, &mut changes);
         changes
     }
-}
-
-fn key_of(report: &ClientActivity) -> ClientKey {
-    ClientKey {
-        client_id: report.client_id.clone(),
-        user: report.user.clone(),
-        host: report.host.clone(),
-    }
-}
-
-fn amounts_of(counts: ClientCounts) -> [u64; 6] {
-    [
-        counts.requests,
-        counts.in_bytes,
-        counts.out_bytes,
-        counts.throttled_ms,
-        counts.routed_own,
-        counts.routed_mesh,
-    ]
 }

@@ -7,10 +7,14 @@ use std::sync::Arc;
 use thalweg_base::activity::{RemoteSize, TopicShape};
 use thalweg_base::{NodeId, Span, Ticks};
 
+use super::findings::{self, Finding};
 use super::latency::Histogram;
 use super::node::NodeFigures;
-use super::rows::{ClientKey, ClientRow, GroupRow, Key, Row, TopicRow};
+use super::rows::{ClientKey, GroupRow, Key, Row, TopicRow};
 use super::summary::Summary;
+use super::sums::{ClientSum, TopicSum};
+use super::window::MINUTE;
+use crate::api::Visibility;
 
 /// The time without a summary after which a node's rates are no longer counted.
 const SILENCE: Span = Span::seconds(4);
@@ -27,8 +31,8 @@ pub(super) struct NodeState {
     /// The time since the node's last summary.
     pub age: Span,
     received_at: Ticks,
-    /// Each row, and the pass in which it was last received.
-    rows: BTreeMap<Key, (Row, u64)>,
+    /// Each row, and the pass in which it was last received, with the time.
+    rows: BTreeMap<Key, (Row, (u64, Ticks))>,
     passes: u64,
 }
 
@@ -44,6 +48,16 @@ impl NodeState {
     pub fn rows_from(&self, start: Bound<Key>) -> impl Iterator<Item = (&Key, &Row)> {
         let rows = self.rows.range((start, Bound::Unbounded));
         rows.map(|(key, (row, _))| (key, row))
+    }
+
+    /// Removes the clients without connections whose removal has not fit into a summary.
+    fn forget_closed_clients(&mut self, now: Ticks) {
+        let clients = Key::Client(ClientKey::default())..Key::TopicMinute(Arc::default());
+        let expired = self.rows.extract_if(clients, |_, (row, (_, received_at))| {
+            matches!(row, Row::Client(it) if it.connections == 0)
+                && now.since(*received_at) > MINUTE
+        });
+        expired.for_each(drop);
     }
 
     /// Adds one of this node's rows to a sum. A silent node still stores its bytes, but others may
@@ -106,17 +120,19 @@ impl Cluster {
         }
         (state.incarnation, state.received_at) = (summary.incarnation, now);
         state.figures = summary.node;
-        for (key, row) in summary.changes {
+        for (key, row) in summary.changes.into_iter().chain(summary.minutes) {
             let old = state.rows.remove(&key).map(|(row, _)| row);
             if old != row {
                 let weight = old.iter().chain(&row).map(Row::weight).max();
                 on_change(&key, weight.unwrap_or(0));
             }
-            state.rows.extend(row.map(|row| (key, (row, state.passes))));
+            state
+                .rows
+                .extend(row.map(|row| (key, (row, (state.passes, now)))));
         }
         if summary.ends_pass {
             let passes = state.passes;
-            (state.rows).retain(|_, (_, seen_in)| passes - *seen_in < MISSED_PASSES_MAX);
+            (state.rows).retain(|_, (_, (seen_in, _))| passes - *seen_in < MISSED_PASSES_MAX);
             state.passes += 1;
         }
     }
@@ -127,6 +143,7 @@ impl Cluster {
         let peers: Vec<NodeId> = links.iter().map(|link| link.node).collect();
         self.nodes.retain(|node, state| {
             state.age = now.since(state.received_at);
+            state.forget_closed_clients(now);
             !state.is_silent() || peers.contains(node) || *node == self.local
         });
     }
@@ -205,21 +222,33 @@ impl Cluster {
         reports.min_by_key(|it| it.state.age)
     }
 
-    /// Returns all clients, each with the nodes that it is connected to.
-    pub fn clients(&self) -> BTreeMap<&ClientKey, (ClientRow, Vec<NodeId>)> {
-        let mut clients: BTreeMap<_, (ClientRow, Vec<NodeId>)> = BTreeMap::new();
+    /// Returns the clients of the last minute, and all that are connected.
+    pub fn clients(&self) -> BTreeMap<&ClientKey, ClientSum> {
+        let mut clients: BTreeMap<_, ClientSum> = BTreeMap::new();
         for (node, state) in self.reporting() {
             for row in state.rows_from(Bound::Included(Key::Client(ClientKey::default()))) {
                 if let (Key::Client(key), Row::Client(row)) = row {
-                    let (sum, nodes) = clients.entry(key).or_default();
-                    sum.connections += row.connections;
-                    sum.rates += row.rates;
-                    sum.describe(&row.software, &row.produces, &row.consumes);
-                    nodes.push(node);
+                    clients.entry(key).or_default().add(node, row);
                 }
             }
         }
         clients
+    }
+
+    pub fn topic_minute(&self, name: &Arc<str>) -> TopicSum {
+        let (key, mut sum) = (Key::TopicMinute(name.clone()), TopicSum::default());
+        for (_, state) in self.reporting() {
+            if let Some(Row::TopicMinute(minute)) = state.row(&key) {
+                sum.add(minute);
+            }
+        }
+        sum
+    }
+
+    /// Returns whether `topic_minute` has the traffic of all nodes.
+    pub fn has_all_minutes(&self) -> bool {
+        let mut nodes = self.reporting();
+        self.silent_nodes().is_empty() && nodes.all(|(_, it)| it.figures.has_topic_minutes)
     }
 
     /// Returns the sum of the nodes' histograms of this name.
@@ -235,6 +264,14 @@ impl Cluster {
 }
 
 impl<'a> Coordinated<'a> {
+    /// Returns the slow members that the user may see.
+    pub fn findings(self, visibility: &Visibility) -> Vec<Finding> {
+        let is_shown = visibility.has_group(self.name) && !self.state.is_silent();
+        let members = self.row.slow_members.iter();
+        let members = members.filter(|it| is_shown && visibility.has_topic(&it.topic));
+        Vec::from_iter(members.map(|member| findings::slow_member(self.name, member)))
+    }
+
     fn of(row: (&'a Key, &'a Row), node: NodeId, state: &'a NodeState) -> Option<Self> {
         let (Key::Group(name), Row::Group(row)) = row else {
             return None;

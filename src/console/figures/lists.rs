@@ -1,17 +1,27 @@
-//! The routes that list topics, groups and clients.
+//! The routes that list topics and groups.
 
 use serde_json::{Value, json};
 
-use thalweg_base::activity::TopicShape;
-use thalweg_base::{NodeId, WallMs};
+use thalweg_base::WallMs;
+use thalweg_base::activity::{GroupStatus, TopicShape};
 
 use super::cluster::Coordinated;
 use super::history::{Step, Subject};
 use super::model::Model;
 use super::page::{Cell, matches, page};
-use super::rows::{ClientKey, ClientRow, Lag, TOPIC_RATES, TopicRow};
+use super::rows::{Lag, TOPIC_RATES, TopicRow};
 use crate::api::{ApiError, ApiRequest, Visibility};
 use crate::status_notes::{UNKNOWN, stuck_partition};
+
+/// The order of the column `status`.
+const WORST_FIRST: [&str; 6] = [
+    GroupStatus::Stalled.name(),
+    GroupStatus::Stopped.name(),
+    GroupStatus::FallingBehind.name(),
+    GroupStatus::Rewound.name(),
+    UNKNOWN,
+    GroupStatus::Ok.name(),
+];
 
 /// The length of a row's sparkline.
 const RECENT_SECONDS: usize = 30;
@@ -130,7 +140,10 @@ impl<'a> VisibleGroup<'a> {
         Some(match column {
             "name" => Cell::Text(self.group.name),
             "kind" => Cell::Text(&row.kind),
-            "status" => Cell::Text(self.status()),
+            "status" => {
+                let rank = WORST_FIRST.iter().position(|it| *it == self.status());
+                Cell::Number(rank.map(|it| it as f64))
+            }
             "node" => Cell::of(self.group.node.0.into()),
             "members" => Cell::of(row.members.into()),
             "rebalances" => Cell::of(row.rebalances as f64),
@@ -164,6 +177,7 @@ impl<'a> VisibleGroup<'a> {
             "rebalances": row.rebalances,
             "status": self.status(),
             "notes": notes,
+            "findings": self.group.findings(visibility),
             "stuck": notes.iter().filter_map(|it| stuck_partition(it)).collect::<Value>(),
             "node": self.group.node,
             "is_silent": state.is_silent(),
@@ -197,74 +211,5 @@ pub(super) fn groups(
     let groups: Vec<VisibleGroup<'_>> = visible.collect();
     page(request, &groups, VisibleGroup::cell, |group| {
         group.to_json(model, visibility, now)
-    })
-}
-
-type Client<'a> = (&'a ClientKey, (ClientRow, Vec<NodeId>));
-
-/// The fields of a client that are computed from its rates.
-const CLIENT_FIGURES: [&str; 5] = [
-    "requests_per_second",
-    "in_bytes_per_second",
-    "out_bytes_per_second",
-    "throttled_share",
-    "own_core_share",
-];
-
-fn client_figures(row: &ClientRow) -> [Option<f64>; 5] {
-    let [requests, in_bytes, out_bytes, throttled_ms, local, mesh] = row.rates.0;
-    let throttled = throttled_ms / 1e3 / f64::from(row.connections.max(1));
-    [
-        Some(requests),
-        Some(in_bytes),
-        Some(out_bytes),
-        Some(throttled.min(1.0)),
-        (local + mesh > 0.0).then(|| local / (local + mesh)),
-    ]
-}
-
-pub(super) fn clients(
-    model: &Model,
-    request: &ApiRequest,
-    visibility: &Visibility,
-) -> Result<Value, ApiError> {
-    let topic = request.query.get("topic");
-    let mut clients: Vec<Client<'_>> = model.cluster.clients().into_iter().collect();
-    clients.retain_mut(|(key, (row, _))| {
-        row.produces.retain(|it| visibility.has_topic(it));
-        row.consumes.retain(|it| visibility.has_topic(it));
-        let mut topics = row.produces.iter().chain(&row.consumes);
-        topic.is_none_or(|topic| topics.any(|it| **it == **topic))
-            && matches(
-                request,
-                &[&key.client_id, &key.user, &key.host, &row.software],
-            )
-    });
-    page(request, &clients, client_cell, |(key, (row, nodes))| {
-        let mut client = json!({
-            "user": key.user,
-            "client_id": key.client_id,
-            "host": key.host,
-            "software": row.software,
-            "nodes": nodes,
-            "connections": row.connections,
-            "produces": row.produces,
-            "consumes": row.consumes,
-        });
-        for (name, figure) in CLIENT_FIGURES.into_iter().zip(client_figures(row)) {
-            client[name] = figure.into();
-        }
-        client
-    })
-}
-
-fn client_cell<'a>((key, (row, _)): &'a Client<'_>, column: &str) -> Option<Cell<'a>> {
-    Some(match column {
-        "client_id" => Cell::Text(&key.client_id),
-        "user" => Cell::Text(&key.user),
-        "host" => Cell::Text(&key.host),
-        "software" => Cell::Text(&row.software),
-        "connections" => Cell::of(row.connections.into()),
-        _ => Cell::Number(client_figures(row)[CLIENT_FIGURES.iter().position(|it| *it == column)?]),
     })
 }

@@ -6,7 +6,10 @@
 
 mod busy_owners;
 pub(crate) mod changes;
+mod client_list;
+mod client_table;
 mod cluster;
+mod findings;
 mod history;
 mod latency;
 mod lists;
@@ -17,6 +20,10 @@ pub(crate) mod page;
 mod routes;
 mod rows;
 mod summary;
+mod sums;
+mod topic_table;
+mod topic_traffic;
+mod window;
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime};

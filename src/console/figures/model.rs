@@ -31,6 +31,8 @@ pub(super) struct Model {
     pub history: History,
     /// The time of the last update.
     pub updated_at: WallMs,
+    /// The updates at which the node was ready.
+    ready_updates: u64,
     incarnation: i64,
     /// The end of the seconds whose rates have been taken.
     taken_until: u64,
@@ -44,11 +46,18 @@ impl Model {
             cluster: Cluster::new(node),
             history: History::default(),
             updated_at: wall,
+            ready_updates: 0,
             incarnation: wall.0,
             taken_until: Seconds::incomplete_from(ticks),
             sampler: NodeSampler::default(),
             outbox: Outbox::default(),
         }
+    }
+
+    /// Returns whether lists may still lack rows. The shards report their topics within a second of
+    /// becoming ready.
+    pub fn is_starting(&self) -> bool {
+        self.ready_updates < 2
     }
 
     /// Takes over what the collector has received. Returns the summary for the node's peers, if it
@@ -57,6 +66,7 @@ impl Model {
         let end = Seconds::incomplete_from(sample.ticks);
         let count = end.checked_sub(self.taken_until).filter(|it| *it > 0)?;
         (self.taken_until, self.updated_at) = (end, sample.wall);
+        self.ready_updates += u64::from(sample.is_ready);
 
         for (name, shape) in std::mem::take(&mut collector.shapes) {
             if let Some(shape) = shape {
@@ -96,7 +106,9 @@ impl Model {
         sample: &Sample,
         seconds: Seconds,
     ) -> Summary {
-        let mut changes = from.changes.take(seconds, &from.topics, &from.groups);
+        let mut changes = from
+            .changes
+            .take(seconds, sample.ticks, &from.topics, &from.groups);
         let mut topics = TopicRow {
             stored_bytes: from.topics.all_stored_bytes(),
             ..TopicRow::default()
@@ -109,6 +121,8 @@ impl Model {
         let node = NodeFigures {
             is_ready: sample.is_ready,
             topics,
+            lacks_clients: from.changes.clients.is_truncated(sample.ticks),
+            has_topic_minutes: from.changes.topic_minutes.is_complete(sample.ticks),
             slowest: from.stages.slowest(sample.wall),
             denials: from.denials.iter().cloned().collect(),
             ..(self.sampler).sample(&sample.shards, &from.stages, sample.ticks)
@@ -118,7 +132,7 @@ impl Model {
             incarnation: self.incarnation,
             node,
             changes,
-            ends_pass: false,
+            ..Summary::default()
         }
     }
 }
@@ -149,7 +163,7 @@ fn start_history(history: &mut History, key: &Key, weight: u64) {
     match key {
         Key::Topic(name) if weight > 0 => history.start(Subject::Topic(name.clone())),
         Key::Group(name) if weight > 0 => history.start(Subject::Group(name.clone())),
-        Key::Topic(_) | Key::Group(_) | Key::Client(_) => {}
+        Key::Topic(_) | Key::Group(_) | Key::Client(_) | Key::TopicMinute(_) => {}
     }
 }
 

@@ -22,6 +22,10 @@ pub(super) struct NodeFigures {
     pub is_disk_full: bool,
     /// The sum over the node's topics.
     pub topics: TopicRow,
+    /// Whether clients of the last minute are missing for lack of space.
+    pub lacks_clients: bool,
+    /// Whether each topic with traffic has a whole `TopicMinute`. Release 0.5 has none.
+    pub has_topic_minutes: bool,
     pub leader_partitions: u64,
     pub under_replicated_partitions: u64,
     pub shards: Vec<ShardFigures>,

@@ -12,6 +12,7 @@ use super::lists::{self, VisibleGroup, points_to_json, sees_all_topics, with_rat
 use super::model::Model;
 use super::node::NodeFigures;
 use super::rows::TopicRow;
+use super::{client_list, topic_traffic};
 use crate::api::{ApiError, ApiRequest, Method, Visibility};
 use crate::collector::DENIALS_MAX;
 
@@ -22,23 +23,28 @@ pub(super) fn respond(
     visibility: &Visibility,
     now: WallMs,
 ) -> Option<Result<Value, ApiError>> {
-    let (Method::Get, [route]) = (request.method, &request.path[..]) else {
-        return None;
-    };
     let cluster = &model.cluster;
+    let route = match (request.method, &request.segments()[..]) {
+        (Method::Get, ["topics", name, "traffic"]) => {
+            return Some(topic_traffic::traffic(cluster, name, visibility));
+        }
+        (Method::Get, [route]) => *route,
+        _ => return None,
+    };
     let permitted = || require_cluster(visibility);
     // A silent node's groups and clients may be missing from a list, and its rates from a sum.
     let marked = |mut list: Value| {
         list["is_partial"] = (!cluster.silent_nodes().is_empty()).into();
+        list["is_starting"] = model.is_starting().into();
         list
     };
-    Some(match route.as_str() {
+    Some(match route {
         "overview" => Ok(overview(cluster, visibility, now)),
         "topics" => lists::topics(model, request, visibility).map(marked),
         "groups" => lists::groups(model, request, visibility, now).map(marked),
         "history" => history(model, request, visibility),
         "clients" => (permitted())
-            .and_then(|()| lists::clients(model, request, visibility))
+            .and_then(|()| client_list::clients(cluster, request, visibility))
             .map(marked),
         "nodes" => permitted().map(|()| nodes(cluster)),
         "latency" => permitted().map(|()| latencies(cluster, visibility)),
@@ -84,7 +90,7 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
         "stored_bytes": sum.stored_bytes,
         "max_lag_seconds": lags.into_iter().flatten().reduce(f64::max),
         "is_partial": partial.contains(&true) || !cluster.silent_nodes().is_empty(),
-        "clients": whole.map(|it| it.clients().len()),
+        "clients": whole.map(|it| it.clients().values().filter(|it| it.row.connections > 0).count()),
         "nodes": whole.map(|it| it.local_state().figures.links.len() + 1),
         "silent_nodes": whole.map_or_else(Vec::new, Cluster::silent_nodes),
         "produce_p50_seconds": quantile(TimedApi::Produce, 0.5),

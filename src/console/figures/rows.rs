@@ -7,12 +7,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use thalweg_base::WallMs;
-use thalweg_base::activity::{GroupActivity, RemoteSize};
+use thalweg_base::activity::{GroupActivity, RemoteSize, SlowMember};
+use thalweg_base::client_activity::{ConsumerSettings, ProducerSettings};
+use thalweg_base::delays::Delay;
 
 use crate::status_notes::status_of;
 
 /// How many of a group's topics a summary names.
 const SHARED_LAGS_MAX: usize = 50;
+
+/// How many of a topic's partitions a summary names.
+const SHARED_PARTITIONS_MAX: usize = 300;
 
 /// The subject of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,6 +25,7 @@ pub(super) enum Key {
     Topic(Arc<str>),
     Group(Arc<str>),
     Client(ClientKey),
+    TopicMinute(Arc<str>),
 }
 
 /// What the connections of one client have in common.
@@ -35,6 +41,7 @@ pub(super) enum Row {
     Topic(TopicRow),
     Group(GroupRow),
     Client(ClientRow),
+    TopicMinute(Box<TopicMinute>),
 }
 
 /// A subject's new row, or `None` if the subject is gone.
@@ -49,10 +56,13 @@ impl Row {
                 (group.lags.iter()).fold(0, |sum, it| it.records.saturating_add(sum))
             }
             Self::Client(client) => (client.rates.0[1] + client.rates.0[2]) as u64,
+            // Less than the topic's own row, whose rates are wanted each second.
+            Self::TopicMinute(topic) => topic.records / 60,
         }
     }
 
-    /// Returns the row for a summary, in which a group's smallest lags are one lag without a name.
+    /// Returns the row for a summary, in which a group's smallest lags are one lag without a name,
+    /// and a topic lacks its lightest partitions.
     pub fn shared(&self, now: WallMs) -> Self {
         let mut row = self.clone();
         if let Self::Group(GroupRow { lags, .. }) = &mut row
@@ -61,6 +71,13 @@ impl Row {
             lags.sort_by_key(|lag| Reverse(lag.records));
             let rest = lags.split_off(SHARED_LAGS_MAX);
             lags.extend(Lag::total(&rest, now));
+        }
+        if let Self::TopicMinute(topic) = &mut row
+            && topic.partitions.len() > SHARED_PARTITIONS_MAX
+        {
+            topic.partitions.sort_by_key(|(_, counts)| Reverse(*counts));
+            topic.partitions.truncate(SHARED_PARTITIONS_MAX);
+            topic.has_more = true;
         }
         row
     }
@@ -98,6 +115,24 @@ pub(super) struct TopicRow {
     pub has_busy_owners: bool,
 }
 
+/// A topic's traffic on a node in the last `seconds`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TopicMinute {
+    pub seconds: f64,
+    /// The numbers of a `DelayHistogram` for each `Delay`.
+    pub delays: [Vec<u64>; Delay::ALL.len()],
+    pub records: u64,
+    /// The records and bytes of each partition that has any, or with `has_more` of the heaviest.
+    pub partitions: Vec<(u32, [u64; 2])>,
+    pub has_more: bool,
+    /// The fields of `PartitionCounts` during `RECENT`, and the sum of the seconds in which each
+    /// partition has got records.
+    pub recent: [u64; 5],
+    /// The partition with most of those records, with its records and seconds.
+    pub hottest: Option<(u32, [u64; 2])>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct GroupRow {
     pub kind: String,
@@ -107,6 +142,8 @@ pub(super) struct GroupRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     pub lags: Vec<Lag>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_members: Vec<SlowMember>,
 }
 
 impl From<&GroupActivity> for GroupRow {
@@ -125,6 +162,7 @@ impl From<&GroupActivity> for GroupRow {
             status: status_of(group).to_owned(),
             notes: group.notes.clone(),
             lags: lags.collect(),
+            slow_members: group.slow_members.clone(),
         }
     }
 }
@@ -175,10 +213,28 @@ impl Lag {
 pub(super) struct ClientRow {
     pub software: Arc<str>,
     pub connections: u32,
-    /// The fields of `ClientCounts`, in their order.
+    /// The first six of `Count`, which are all that release 0.5 has and reads.
     pub rates: Rates<[f64; 6]>,
     pub produces: Vec<Arc<str>>,
     pub consumes: Vec<Arc<str>>,
+    /// `None` from release 0.5.
+    #[serde(default)]
+    pub minute: Option<ClientMinute>,
+}
+
+/// A client's requests to a node in the last `seconds`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ClientMinute {
+    pub seconds: f64,
+    /// Indexed by `Count`, without the zeros at the end.
+    pub counts: Vec<u64>,
+    /// The same during `RECENT`.
+    pub recent: Vec<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer: Option<ProducerSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumer: Option<ConsumerSettings>,
 }
 
 /// How many topics a client's row names for each direction.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use thalweg_base::WallMs;
 
+use super::client_table::CLIENTS_MAX;
 use super::cluster::NodeState;
 use super::node::NodeFigures;
 use super::rows::{Change, Key};
@@ -29,6 +30,8 @@ pub(super) struct Summary {
     pub incarnation: i64,
     pub node: NodeFigures,
     pub changes: Vec<Change>,
+    /// The changes of `Key::TopicMinute`. In `changes`, release 0.5 could not decode the summary.
+    pub minutes: Vec<Change>,
     /// Whether a pass over all rows ends with this summary.
     pub ends_pass: bool,
 }
@@ -73,7 +76,10 @@ impl Outbox {
             let bytes = encode(&change).len() + ",".len();
             if bytes <= PASS_BYTES_MIN && bytes + reserved <= free {
                 free -= bytes;
-                summary.changes.push(change);
+                match key {
+                    Key::TopicMinute(_) => summary.minutes.push(change),
+                    Key::Topic(_) | Key::Group(_) | Key::Client(_) => summary.changes.push(change),
+                }
                 return true;
             }
             bytes > PASS_BYTES_MIN
@@ -101,6 +107,11 @@ impl Outbox {
             self.pass_at = None;
             // Receivers drop a removed row after some passes, so its change need not wait for good.
             self.changed.retain(|key, _| local.row(key).is_some());
+        }
+        if self.changed.len() > 2 * CLIENTS_MAX {
+            // Receivers also drop a closed client after a minute.
+            (self.changed)
+                .retain(|key, _| !matches!(key, Key::Client(_)) || local.row(key).is_some());
         }
         encode(&summary)
     }

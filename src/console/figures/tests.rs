@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, HashSet};
 
 use thalweg_base::activity::{
-    Activity, ClientActivity, ClientCounts, GroupActivity, GroupStatus, RemoteSize, TopicActivity,
-    TopicCounts, TopicLag, TopicShape,
+    Activity, GroupActivity, GroupStatus, RemoteSize, TopicActivity, TopicCounts, TopicLag,
+    TopicShape,
 };
+use thalweg_base::client_activity::{ClientActivity, ClientCounts, Count};
 use thalweg_base::random::Random;
 use thalweg_base::{Span, Ticks};
 
 use super::summary::SUMMARY_BYTES_MAX;
 use super::*;
+
+mod clients;
 
 static PEER_UP: Metric = Metric::gauge("thalweg_peer_up", "");
 static DISK_AGE: Metric = Metric::gauge("thalweg_retention_disk_age_seconds", "");
@@ -96,7 +99,7 @@ impl World {
         let (route, query) = url.split_once('?').unwrap_or((url, ""));
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let request = ApiRequest {
-            path: vec![route.to_owned()],
+            path: route.split('/').map(str::to_owned).collect(),
             query: pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect(),
             ..ApiRequest::default()
         };
@@ -119,7 +122,7 @@ fn traffic(name: &str, in_records: u64) -> Activity {
         name: name.into(),
         counts,
         stored_bytes: 100,
-        remote: None,
+        ..TopicActivity::default()
     })
 }
 
@@ -139,16 +142,20 @@ fn group(name: &str, lags: &[(&str, u64)]) -> Activity {
         notes: vec!["a note on the secret topic".to_owned()],
         lags: lags.iter().map(lag).collect(),
         partial_lags: Vec::new(),
+        slow_members: Vec::new(),
     })
+}
+
+fn counts_of(values: &[(Count, u64)]) -> ClientCounts {
+    let mut counts = ClientCounts::default();
+    values.iter().for_each(|it| counts[it.0] = it.1);
+    counts
 }
 
 fn client(requests: u64) -> Activity {
     Activity::Client(Box::new(ClientActivity {
         client_id: "app".into(),
-        counts: ClientCounts {
-            requests,
-            ..ClientCounts::default()
-        },
+        counts: counts_of(&[(Count::Requests, requests)]),
         produces: vec!["orders".into(), "secret".into()],
         ..ClientActivity::default()
     }))
@@ -165,7 +172,7 @@ fn busy_world() -> World {
         for index in 0..3 {
             let total = second * 100 * (index as u64 + 1);
             world.report(index, traffic("orders", total));
-            world.report(index, client(total));
+            world.report(index, client(100 * (index as u64 + 1)));
         }
         world.report(0, traffic("secret", second * 7));
         world.run(1);
@@ -194,7 +201,9 @@ fn every_node_shows_the_sums_over_all_nodes() {
             (&json!(17.0), &json!(2))
         );
         let client = &world.get(index, "clients?topic=orders")["rows"][0];
-        assert_eq!(client["requests_per_second"], 600.0, "{client}");
+        // The other nodes' eighth second may not have arrived.
+        let requests = client["requests_per_second"].as_f64().expect("a rate");
+        assert!((525.0..=600.0).contains(&requests), "{client}");
         assert_eq!(client["nodes"], json!([1, 2, 3]));
         let history = world.get(index, "history?of=topic&name=orders");
         let rates = history["series"]["in_records_per_second"].as_array();
@@ -203,7 +212,7 @@ fn every_node_shows_the_sums_over_all_nodes() {
 }
 
 #[test]
-fn rates_fall_to_zero_and_closed_connections_and_deleted_topics_disappear() {
+fn rates_fall_to_zero_and_connections_and_deleted_topics_disappear() {
     let mut world = busy_world();
 
     for index in 0..3 {
@@ -215,7 +224,7 @@ fn rates_fall_to_zero_and_closed_connections_and_deleted_topics_disappear() {
     let topics = world.get(0, "topics");
     assert_eq!(topics["total"], 1);
     assert_eq!(topics["rows"][0]["in_records_per_second"], 0.0);
-    assert_eq!(world.get(0, "clients")["total"], 0);
+    assert_eq!(world.get(0, "overview")["clients"], 0);
 
     world.create_topic("secret");
     world.run(1);
@@ -488,4 +497,32 @@ fn a_topic_has_a_remote_size_while_the_leaders_of_all_its_partitions_report_one(
 
     (0..5).for_each(|_| world.step(|sender| sender != 1));
     assert_eq!(size(&mut world), json!([true, null]));
+}
+
+#[test]
+fn groups_are_sorted_by_the_severity_of_their_status() {
+    use GroupStatus::*;
+    let (mut world, worst_first) = (World::new(), [Stalled, Stopped, FallingBehind, Rewound, Ok]);
+    for status in worst_first {
+        let Activity::Group(report) = group(status.name(), &[]) else {
+            unreachable!("it is a group");
+        };
+        world.report(0, Activity::Group(GroupActivity { status, ..report }));
+    }
+    world.run(1);
+
+    let groups = world.get(0, "groups?sort=status");
+
+    let found = [0, 1, 2, 3, 4].map(|index| &groups["rows"][index]["status"]);
+    assert_eq!(found, worst_first.map(GroupStatus::name));
+}
+
+#[test]
+fn the_empty_lists_of_a_node_that_is_starting_say_so() {
+    let mut world = World::new();
+    assert_eq!(world.get(0, "topics")["is_starting"], true);
+
+    world.run(3);
+
+    assert_eq!(world.get(0, "topics")["is_starting"], false);
 }

@@ -21,6 +21,7 @@ use crate::message::MigratingConnection;
 use crate::reservation::ReservedTotal;
 use crate::timers::{Timer, Timers};
 use crate::workarounds::Workaround;
+use thalweg_base::client_activity::Count;
 use thalweg_base::limits::{
     CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX,
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
@@ -193,7 +194,7 @@ impl Connections {
         if let Some(connection) = self.map.get_mut(&id) {
             let bytes = connection.note_sent(now);
             if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
-                timings.client.activity.counts.out_bytes += bytes as u64;
+                timings.client.activity.counts[Count::OutBytes] += bytes as u64;
                 stats.clients.note(id, &mut timings.client);
                 stats.on_sent(timings, now);
             }
@@ -214,8 +215,8 @@ impl Connections {
         let mut connection = self.map.remove(&id)?.connection;
         self.ids.remove(&id);
         self.limited.remove(&id);
-        if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
-            stats.clients.on_removed(id, &mut timings.client);
+        if let Some(stats) = &mut self.stages {
+            stats.clients.on_removed(id, &mut connection);
         }
         if let Some((frame, _)) = connection.partial_frame.take() {
             self.request_memory.end_frame(frame);

@@ -8,6 +8,7 @@
 use crate::message::{Message, MigratingConnection};
 use crate::turn::Turn;
 use thalweg_base::ShardId;
+use thalweg_base::client_activity::Count;
 use thalweg_runtime::{Actions, Block, ConnectionId, DetachedSocket};
 
 use super::Clients;
@@ -50,8 +51,8 @@ impl Clients {
         };
         if let Some(timings) = &mut connection.timings {
             let counts = &mut timings.client.activity.counts;
-            counts.routed_own += u64::from(owner == Some(local));
-            counts.routed_mesh += u64::from(owner != Some(local));
+            counts[Count::RoutedOwn] += u64::from(owner == Some(local));
+            counts[Count::RoutedMesh] += u64::from(owner != Some(local));
         }
         if !migrates || connection.migrate_to.is_some() {
             return false;

@@ -68,6 +68,8 @@ pub struct Clients {
     pool: BlockPool,
     pub budget: Budget,
     received_bytes: u64,
+    /// The connections that this shard has accepted.
+    pub opened: u64,
     /// The connections that are not read because too many calls are in flight.
     paused: BTreeSet<ConnectionId>,
     /// `Timer::Memory` is set.
@@ -96,6 +98,7 @@ impl Clients {
             pool,
             budget: Budget::default(),
             received_bytes: 0,
+            opened: 0,
             paused: BTreeSet::new(),
             memory_watched: false,
             is_stopping: false,
@@ -110,6 +113,7 @@ impl Clients {
         turn: &mut Turn,
     ) {
         let (now, timers) = (turn.now.ticks, &mut turn.timers);
+        self.opened += 1;
         let addresses = &self.listeners.addresses;
         self.connections
             .accepted(id, peer, local, addresses, now, timers);

@@ -7,6 +7,7 @@ use crate::connection::Connection;
 use crate::message::Message;
 use crate::timers::Timer;
 use crate::turn::Turn;
+use thalweg_base::client_activity::Count;
 use thalweg_base::limits::{
     REQUEST_BYTES_PER_TURN_MAX, REQUESTS_PER_CONNECTION_MAX, REQUESTS_PER_TURN_MAX,
     SHORT_MEMORY_SILENCE,
@@ -50,7 +51,7 @@ impl Clients {
             let is_paused = connection.access.throttled_until.is_some();
             let timings = connection.timings.get_or_insert_default();
             timings.on_received(now, is_paused);
-            timings.client.activity.counts.in_bytes += count as u64;
+            timings.client.activity.counts[Count::InBytes] += count as u64;
         }
         connection.receiving = false;
         connection.eof |= count == 0;

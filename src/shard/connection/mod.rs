@@ -11,6 +11,7 @@ pub mod access;
 pub mod client_library;
 pub mod client_row;
 pub mod context;
+pub mod producer_samples;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
@@ -248,6 +249,11 @@ impl Connection {
     /// Returns the client's address, an IPv4-mapped one as IPv4.
     pub fn host(&self) -> IpAddr {
         self.peer.ip().to_canonical()
+    }
+
+    /// Returns the time at which the connection was admitted.
+    pub fn opened(&self) -> Ticks {
+        self.opened
     }
 
     /// Stops reading requests, and closes the connection no later than `at`.

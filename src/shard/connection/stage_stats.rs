@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use crate::connection::client_row::ChangedClients;
 use crate::connection::slots::Slot;
 use crate::connection::timings::{Timing, Timings};
+use thalweg_base::client_activity::Count;
 use thalweg_base::stages::{
     ByStage, SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
@@ -54,6 +55,9 @@ impl StageStats {
         let api = match api {
             ApiKey::Produce if has_capacity => TimedApi::Produce,
             ApiKey::Fetch if has_capacity => TimedApi::Fetch,
+            ApiKey::InitProducerId => {
+                return timings.client.activity.counts[Count::ProducerIds] += 1;
+            }
             _ => return,
         };
         let timing = self.spare.pop_back().unwrap_or_default();

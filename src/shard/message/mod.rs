@@ -12,6 +12,7 @@ mod shares;
 mod transactions;
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -377,6 +378,19 @@ pub struct FetchedPart {
     pub stretch_weight: u32,
     /// Whether the offset is below the local start. Without batches, they may still be loading.
     pub is_remote: bool,
+    /// Whether `batches` ended before the readable records did, when they were read.
+    pub is_cut_off: bool,
+    /// Whether the response has taken any of `batches`.
+    pub is_sent: bool,
+    pub readable: Option<Readable>,
+}
+
+/// When the records of a read became readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Readable {
+    pub records: NonZeroU32,
+    pub first: Ticks,
+    pub mean: Ticks,
 }
 
 impl FetchedPart {

@@ -12,6 +12,10 @@ use super::topic_traffic::TopicTraffic;
 static RECEIVED: Metric = Metric::counter("thalweg_received_bytes_total", "Bytes from clients.");
 static SENT: Metric = Metric::counter("thalweg_sent_bytes_total", "Bytes of replies to clients.");
 static CONNECTIONS: Metric = Metric::gauge("thalweg_connections", "Connections that are open.");
+static OPENED: Metric = Metric::counter(
+    "thalweg_connections_opened_total",
+    "Connections that clients have opened.",
+);
 static ROUTED_LOCAL: Metric = Metric::counter(
     "thalweg_routed_own_total",
     "Requests for a leader or coordinator that came to the shard that it is on.",
@@ -93,6 +97,7 @@ impl Shard {
         whole(&RECEIVED, self.clients.received_bytes());
         whole(&SENT, self.requests.metrics.sent_bytes());
         whole(&CONNECTIONS, self.clients.connections.count() as u64);
+        whole(&OPENED, self.clients.opened);
         whole(&ROUTED_LOCAL, self.clients.routing.local);
         whole(&ROUTED_MESH, self.clients.routing.forwarded);
         whole(&MIGRATED, self.clients.routing.migrated);

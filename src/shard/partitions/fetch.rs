@@ -259,23 +259,22 @@ impl ReplicaManager {
 
     /// Builds a partition's result from the batches read and the aborted transactions among them.
     fn with_batches(
-        &self,
+        &mut self,
         part: FetchedPart,
         mut batches: Vec<Slice>,
         stretch_weight: u32,
     ) -> FetchedPart {
         // Consumers skip holes.
         batches.retain(|batch| !batch.head.is_hole());
-        let aborted = match batches.last() {
-            Some(last) => {
-                let end = Offset::from(last.head.end());
-                self.partitions.aborted(&part.plan, end)
-            }
-            None => Vec::new(),
-        };
+        let end = batches.last().map(|last| Offset::from(last.head.end()));
+        let aborted = end.map_or_else(Vec::new, |end| self.partitions.aborted(&part.plan, end));
+        let times = self.commit_times.as_mut().zip(end);
         FetchedPart {
             plan: part.plan,
             is_remote: part.is_remote,
+            is_sent: false,
+            is_cut_off: end < Some(part.plan.until),
+            readable: times.and_then(|(times, end)| times.on_read(&part.plan, end, self.acks.now)),
             stretch_weight,
             batches,
             aborted,
@@ -372,5 +371,8 @@ pub(super) fn without_records(plan: ReadPlan) -> FetchedPart {
         aborted: Vec::new(),
         stretch_weight: 0,
         is_remote: false,
+        is_cut_off: true,
+        is_sent: false,
+        readable: None,
     }
 }

@@ -11,6 +11,7 @@
 mod acks;
 mod append_times;
 mod budget;
+mod commit_times;
 mod compaction;
 pub mod damage;
 mod fetch;
@@ -65,6 +66,7 @@ pub struct ReplicaManager {
     pub partitions: Partitions,
     settled: Settled,
     acks: Acks,
+    pub commit_times: Option<Box<commit_times::CommitTimes>>,
     reads: Reads,
     next_reads: fetch::tails::NextReads,
     #[cfg(feature = "testing")]
@@ -150,6 +152,7 @@ impl ReplicaManager {
             partitions,
             settled: Settled::default(),
             acks: Acks::default(),
+            commit_times: None,
             reads: Reads::default(),
             next_reads: Default::default(),
             #[cfg(feature = "testing")]
@@ -267,6 +270,9 @@ impl ReplicaManager {
     /// Completes the appends that have become durable, and wakes the fetches of their partitions.
     #[inline(never)]
     fn send_settled(&mut self, out: &mut Outbox) {
+        if let Some(times) = &mut self.commit_times {
+            times.on_advanced(&self.settled.advanced, &self.partitions, self.acks.now);
+        }
         for ack in self.settled.acked.drain(..) {
             self.acks.durable(ack, out);
         }

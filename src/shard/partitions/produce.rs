@@ -266,6 +266,12 @@ impl ReplicaManager {
         {
             check.observe(appended.record_time, now.wall);
         }
+        if !matches!(pending.wait, AckWait::Replicas(_))
+            && let Some(times) = self.commit_times.as_mut().filter(|_| !appended.duplicate)
+        {
+            let records = part.batch.header.count.unsigned_abs().into();
+            times.on_appended(part.stream, appended.base_offset, records, now.ticks);
+        }
         if !self.refusals.is_empty() {
             self.record_result(part, Ok(()), now.ticks);
         }

@@ -117,6 +117,17 @@ impl CheckedBatch {
         })
     }
 
+    /// Returns whether the first record has a key. That is unknown, and false, if it is compressed.
+    #[inline]
+    pub fn starts_with_key(&self) -> bool {
+        const NULL_LENGTH: u8 = 1;
+        // After the record's length come its attributes and two deltas of 0, with a byte each.
+        let mut record = self.bytes.iter().skip(super::BATCH_HEADER_BYTES);
+        self.codec == Codec::None
+            && record.any(|byte| *byte < 0x80)
+            && record.nth(3).is_some_and(|length| *length != NULL_LENGTH)
+    }
+
     /// Wraps a batch built by the broker, without the checks that apply to clients.
     pub fn of_broker(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;

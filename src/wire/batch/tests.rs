@@ -426,3 +426,22 @@ fn only_whole_batches_are_measured_and_their_markers_are_not_counted() {
         assert_eq!(count_records(&bytes[..length]), [0, 2, 2, 4][whole]);
     }
 }
+
+#[test]
+fn the_first_key_is_found_after_a_length_of_any_size_unless_it_is_compressed() {
+    let check = |key, length, codec| {
+        let record = NewRecord {
+            key,
+            value: Some(&vec![0; length]),
+            ..NewRecord::default()
+        };
+        let batch = BatchBuilder::new().codec(codec).record(record).build();
+        CheckedBatch::of_client(batch).unwrap().starts_with_key()
+    };
+
+    for length in [0, 100, 10_000] {
+        assert!(check(Some(b"k"), length, Codec::None));
+        assert!(!check(None, length, Codec::None));
+    }
+    assert!(!check(Some(b"k"), 10_000, Codec::Gzip));
+}

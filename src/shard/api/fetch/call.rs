@@ -13,6 +13,7 @@ use crate::reservation::Reservation;
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
+use thalweg_base::client_activity::ConsumerSettings;
 use thalweg_base::limits::FETCH_BATCHES_MAX;
 use thalweg_base::stages::Stage;
 use thalweg_base::{IdMap, ShardId, Span, Ticks};
@@ -41,6 +42,8 @@ pub struct FetchCall {
     pub permissions: Permissions,
     /// Whether the client's quota is used up, so that the response has no records.
     pub is_throttled: bool,
+    /// What the client has asked for, whatever limits apply.
+    pub settings: ConsumerSettings,
     pub bytes_max: usize,
     pub bytes_min: usize,
     /// What the memory for responses allowed of `bytes_max` at the last read.
@@ -241,6 +244,17 @@ impl FetchCall {
                 state.rewind();
             }
         }
+    }
+
+    /// Schedules another read from the only owner, if that counts bytes for `min_bytes`.
+    pub(super) fn rewind_sole_wait(&mut self) -> Option<ShardId> {
+        let is_waiting = self.is_idle() && !self.has_unsent() && !self.is_scanning();
+        if !is_waiting || self.bytes_min <= 1 || self.owners.len() != 1 {
+            return None;
+        }
+        let owner = self.owners.iter().find(|(_, state)| state.waits)?.0;
+        self.owners.get_mut(owner)?.rewind();
+        Some(owner)
     }
 
     pub(super) fn can_complete(&self, now: Ticks) -> bool {

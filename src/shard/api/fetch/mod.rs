@@ -41,6 +41,7 @@ use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
+use thalweg_base::client_activity::ConsumerSettings;
 use thalweg_base::limits::{
     ELEMENTS_PER_TURN_MAX, FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX,
 };
@@ -132,6 +133,10 @@ impl Shard {
             rack,
             permissions: self.fetch_permissions(context.connection, &request),
             is_throttled,
+            settings: ConsumerSettings {
+                min_bytes: request.min_bytes,
+                max_wait_ms: request.max_wait_ms,
+            },
             bytes_max: positive(request.max_bytes)
                 .min(allowance.unwrap_or(usize::MAX))
                 .min(self.config.defaults.fetch_bytes_max.as_usize()),
@@ -408,8 +413,22 @@ impl Shard {
         self.read_from_owner(token, from);
     }
 
-    /// Handles a fetch's timer: completes the fetch at its deadline, or else rearms the timer.
-    pub(crate) fn fetch_deadline(&mut self, token: Token) {
+    /// Handles a fetch's timer. A sole owner sends `Woken` only once it has `min_bytes`, so at the
+    /// deadline it is read again, as in Kafka. Fewer bytes would otherwise wait for the next fetch.
+    pub(crate) fn on_fetch_timer(&mut self, token: Token) {
+        let has_memory = !self.clients.connections.reply_memory.is_tight();
+        if let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token)
+            && call.deadline <= self.turn.now.ticks
+            && has_memory
+            && let Some(owner) = call.rewind_sole_wait()
+        {
+            return self.send_read(token, owner);
+        }
+        self.fetch_deadline(token);
+    }
+
+    /// Completes the fetch at its deadline, or else rearms its timer.
+    fn fetch_deadline(&mut self, token: Token) {
         let now = self.turn.now.ticks;
         let deadline = match self.requests.calls.get_mut(token) {
             Some(Call::Fetch(call)) if call.deadline > now => call.deadline,

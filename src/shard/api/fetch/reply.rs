@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::message::{FetchedPart, RequestContext};
 use crate::reservation::Reservation;
+use thalweg_base::client_activity::ConsumerSettings;
 use thalweg_cluster::Uuid;
 use thalweg_log::{Aborted, CopyId, Isolation};
 use thalweg_wire::ErrorCode;
@@ -25,6 +26,7 @@ pub struct ReplyBuilder {
     /// The reply memory of the batches, until `finish`. The connection is then charged for them.
     _reserved: Reservation,
     pub rack: ClientRack,
+    pub settings: ConsumerSettings,
     committed: bool,
     /// Record bytes that still fit into the response.
     left: usize,
@@ -63,6 +65,7 @@ impl ReplyBuilder {
             context: call.context,
             _reserved: call.reserved,
             rack: call.rack,
+            settings: call.settings,
             committed: call.isolation == Isolation::ReadCommitted,
             left: call.bytes_max,
             first: !call.is_throttled,
@@ -96,6 +99,7 @@ impl ReplyBuilder {
                     let more = !fetched.plan.is_empty();
                     if !fetched.batches.is_empty() {
                         reply.records = take_fitting(fetched, &mut self.left, &mut self.first);
+                        fetched.is_sent = !reply.records.is_empty();
                     }
                     if reply.high_watermark < 0 && reply.records.is_empty() {
                         // The new leader still does not know the high watermark. The client would
@@ -126,6 +130,17 @@ impl ReplyBuilder {
             session.end_request();
         }
         is_complete
+    }
+
+    /// Iterates over the partitions whose records are in the response, with their topics.
+    pub fn reads(&self) -> impl Iterator<Item = ((&str, Uuid), &FetchedPart)> {
+        self.parts.iter().filter_map(|part| match &part.outcome {
+            Outcome::Read(read) if read.is_sent => {
+                let topic = &self.topics[part.topic];
+                Some(((&*topic.name, Uuid::from_bytes(topic.id)), read))
+            }
+            _ => None,
+        })
     }
 
     pub fn finish(mut self) -> FetchReply {

@@ -12,6 +12,7 @@ use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{FetchPart, PartIndex};
 use crate::metadata::MetadataCopy;
+use crate::metrics::topic_traffic::samples::FetchSample;
 use crate::timers::Token;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
 use thalweg_base::stages::Stage;
@@ -123,6 +124,7 @@ impl Shard {
             return self.requests.long.fetches.push_back(reply);
         }
         let context = reply.context;
+        self.measure_fetch(&reply);
         let rack = std::mem::take(&mut reply.rack);
         let mut reply = reply.finish();
         let preferred = match rack {
@@ -137,6 +139,27 @@ impl Shard {
             self.add_fetch_leader_hints(context.connection, context.to.version, &mut reply);
         let frame = fetch_reply::encode_with_replicas(context.to, reply, &leaders, &preferred);
         self.send_reply(context, frame);
+    }
+
+    /// Measures how long the records of a complete response have been readable, if it is a sample.
+    #[inline]
+    fn measure_fetch(&mut self, reply: &ReplyBuilder) {
+        let client = self.clients.client_row(reply.context.connection);
+        let client = client.filter(|it| !it.is_inspector);
+        let Some((traffic, client)) = self.requests.topic_traffic.as_mut().zip(client) else {
+            return;
+        };
+        let sample = FetchSample {
+            weight: client.on_fetched(reply.settings, reply.context.since),
+            arrived: reply.context.since,
+            min_bytes: reply.settings.min_bytes,
+            now: self.turn.now.ticks,
+        };
+        if sample.weight > 0 {
+            for (topic, read) in reply.reads() {
+                traffic.measure_read(&self.metadata, topic, read, sample, client);
+            }
+        }
     }
 }
 

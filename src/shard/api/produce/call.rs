@@ -6,16 +6,12 @@ use std::sync::Arc;
 use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::clients::Clients;
-use crate::connection::client_row::ClientRow;
 use crate::connection::request_memory::RequestMemory;
 use crate::connection::slots::Slot;
 use crate::message::{AckWait, MirrorPart, PartIndex, RequestContext};
-use crate::metadata::MetadataCopy;
-use crate::metrics::topic_traffic::TopicTraffic;
 use crate::reservation::Reservation;
-use thalweg_base::activity::TopicCounts;
 use thalweg_base::stages::{AppendStages, Stage};
-use thalweg_base::{ShardId, Ticks};
+use thalweg_base::{ShardId, Ticks, WallMs};
 use thalweg_cluster::PartitionLocation;
 use thalweg_log::{Appended, LogError, MirrorCheck, Offset};
 use thalweg_wire::ErrorCode;
@@ -122,31 +118,6 @@ impl ProduceCall {
         }
     }
 
-    /// Counts the outcome of a Produce request. A retried batch that was not appended again does
-    /// not count.
-    pub fn count_traffic(
-        &self,
-        traffic: &mut TopicTraffic,
-        metadata: &MetadataCopy,
-        mut client: Option<&mut ClientRow>,
-    ) {
-        for (position, topic) in self.request.topics.iter().enumerate() {
-            let mut counts = TopicCounts::default();
-            for part in &self.parts[topic.partitions.clone()] {
-                match &part.outcome {
-                    Some(Ok(appended)) if appended.duplicate => {}
-                    Some(Ok(_)) => {
-                        counts.in_records += u64::from(part.records);
-                        counts.in_bytes += u64::from(part.bytes);
-                    }
-                    Some(Err(_)) | None => counts.errors += 1,
-                }
-            }
-            let (name, id) = self.request.topic(position);
-            traffic.add(metadata, name, id, counts, client.as_deref_mut());
-        }
-    }
-
     /// Takes over the stages of the owner that replied last. `part_index` is one of its partitions.
     #[inline]
     pub fn time_appended(
@@ -194,6 +165,11 @@ pub struct Part {
     /// The records and the size of the batch as the client sent it; 0 if it is invalid.
     pub records: u32,
     pub bytes: u32,
+    /// What the metrics need of the batch.
+    pub first_timestamp: WallMs,
+    pub max_timestamp: WallMs,
+    pub codec: i16,
+    pub has_key: bool,
     /// The size of the recompressed batch until it is appended; otherwise 0.
     pub converted_bytes: usize,
     pub outcome: Option<Result<Appended, ApiError>>,

@@ -98,7 +98,7 @@ impl Shard {
         let produce = &call.produce;
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(produce.context.connection);
-            produce.count_traffic(traffic, &self.metadata, client);
+            produce.count_traffic(traffic, &self.metadata, client, self.turn.now);
         }
         let topics = produce.topic_replies(|position| {
             let mut reply = produce.partition_reply(position);

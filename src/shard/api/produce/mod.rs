@@ -12,6 +12,7 @@ pub mod validation;
 mod invalid_records;
 mod mirror;
 mod reply;
+mod traffic;
 
 use bytes::Bytes;
 

@@ -27,7 +27,7 @@ impl Shard {
     pub(in crate::api) fn reply_to_produce(&mut self, call: &ProduceCall) {
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(call.context.connection);
-            call.count_traffic(traffic, &self.metadata, client);
+            call.count_traffic(traffic, &self.metadata, client, self.turn.now);
         }
         let Some(slot) = call.context.slot else {
             let timed = self.clients.connections.timed(call.context.connection);

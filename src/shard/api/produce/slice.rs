@@ -5,8 +5,8 @@ use bytes::Bytes;
 use crate::api::error::ApiError;
 use crate::message::{PartIndex, PartsByShard, ProducePart, TransactionOf, Verification};
 use crate::metadata::MetadataCopy;
-use thalweg_base::ShardId;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::{ShardId, WallMs};
 use thalweg_cluster::{PartitionLocation, Topic};
 use thalweg_log::Conversion;
 use thalweg_wire::ErrorCode;
@@ -147,6 +147,10 @@ impl ProduceCall {
         self.parts.push(Part {
             records: batch.header.count.unsigned_abs(),
             bytes: batch.bytes.len() as u32,
+            first_timestamp: WallMs(batch.header.base_timestamp),
+            max_timestamp: WallMs(batch.header.max_timestamp),
+            codec: batch.codec.bits(),
+            has_key: batch.starts_with_key(),
             ..Part::default()
         });
         batches_of(&mut slice.by_owner, location.shard, spare).push(ProducePart {

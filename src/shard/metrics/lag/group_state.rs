@@ -7,12 +7,14 @@ use std::sync::Arc;
 use thalweg_base::activity::{Activity, GroupActivity, GroupStatus, TopicLag};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_base::{IdMap, Now, Ticks, WallMs};
-use thalweg_groups::GroupProgress;
+use thalweg_cluster::Uuid;
+use thalweg_groups::{GroupProgress, Groups};
 use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, Offset};
 
 use super::changes::Changes;
 use super::partition_lag::Lag;
+use super::slow_members::{self, PartitionTrend, Rounds, SLOW_MEMBER_PARTITIONS_MAX};
 use super::status::{Findings, GroupHistory, PartitionHistory};
 use super::status_notes::{Evidence, StuckPartition, StuckPartitions};
 use super::warnings::{HELD_WAIT, Warnings};
@@ -35,6 +37,7 @@ pub struct GroupPart {
 #[derive(Debug)]
 pub struct Commit {
     pub topic: Arc<str>,
+    pub topic_id: Uuid,
     pub partition: i32,
     pub stream: StreamId,
     /// The committed offset, or a share partition's start offset.
@@ -91,6 +94,7 @@ struct TrackedPartition {
     /// leader cannot tell, so that an election or a slow disk does not reset an alert.
     counted: Lag,
     history: PartitionHistory,
+    rounds: Rounds,
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +104,7 @@ struct Sums {
     findings: Findings,
     stuck: StuckPartitions,
     warnings: Warnings,
+    trends: Vec<PartitionTrend>,
     basis: Basis,
 }
 
@@ -132,7 +137,7 @@ impl TrackedGroups {
     }
 
     /// Applies the next part of a round.
-    pub fn apply(&mut self, part: GroupPart, now: Now) {
+    pub fn apply(&mut self, part: GroupPart, groups: &Groups, now: Now) {
         let Some(progress) = part.progress else {
             self.sums = Sums::default();
             if self.groups.remove(&part.name).is_some() {
@@ -161,7 +166,8 @@ impl TrackedGroups {
         let status = (group.history).assess(sums.findings, sums.records(), has_members, now.ticks);
         let [lags, partial_lags] = [false, true]
             .map(|is_partial| sums.lags(is_partial, group.activity.as_ref(), now.wall));
-        if lags.iter().any(|lag| lag.measured_at == Some(now.wall)) {
+        let slow_members = slow_members::find(&sums.trends, || groups.assigned_members(&part.name));
+        if lags.iter().any(|lag| lag.measured_at == Some(now.wall)) || !slow_members.is_empty() {
             // If the group stops now, the next round must report that its lag grows.
             sums.findings.may_change_at(Some(now.ticks));
         }
@@ -175,6 +181,7 @@ impl TrackedGroups {
             notes: sums.notes(status, &lags, &group.history, now),
             lags,
             partial_lags,
+            slow_members,
         };
         if group.activity.as_ref() != Some(&activity) {
             group.activity = Some(activity);
@@ -260,6 +267,7 @@ impl TrackedGroup {
         if let Some((oldest, kept)) = oldest.zip(commit.retention_ms) {
             findings.may_change_at(sums.warnings.add_expiry(oldest, kept, now));
         }
+        partition.add_trend(&commit, lag, sums, now.ticks);
         sums.add(commit, lag);
     }
 
@@ -300,6 +308,25 @@ impl TrackedPartition {
         }
         self.counted = Lag::or_earlier(lag, earlier);
         self.counted
+    }
+
+    /// Adds the partition to those in which slow members are searched, if its group has several.
+    fn add_trend(&mut self, commit: &Commit, lag: Lag, sums: &mut Sums, now: Ticks) {
+        let progress = sums.basis.progress.filter(|it| it.members > 1);
+        // No member is to blame for an election or an open transaction.
+        let is_free = !lag.is_partial && self.backlog.is_some_and(|it| it.held_by.is_none());
+        match progress.filter(|_| is_free && sums.partitions < SLOW_MEMBER_PARTITIONS_MAX) {
+            None => self.rounds = Rounds::default(),
+            Some(GroupProgress { rebalances, .. }) => {
+                let trend = (self.rounds).observe(commit.offset.0, lag.records, rebalances, now);
+                sums.trends.extend(trend.map(|trend| PartitionTrend {
+                    topic: commit.topic.clone(),
+                    topic_id: commit.topic_id,
+                    partition: commit.partition,
+                    trend,
+                }));
+            }
+        }
     }
 
     /// Returns whether `offset` is that of the partition's last record, which may have been there

@@ -9,13 +9,15 @@
 //! partial, and is queried again.
 //!
 //! Start reading at `LagMonitor`, then `slice`, then `group_state` and `partition_lag`. `status`,
-//! `status_notes` and `warnings` assess a group. `requests` carries the queries to the leaders.
+//! `status_notes`, `warnings` and `slow_members` assess a group. `requests` carries the queries to
+//! the leaders.
 
 mod changes;
 mod group_state;
 mod partition_lag;
 mod requests;
 mod slice;
+mod slow_members;
 mod status;
 mod status_notes;
 mod warnings;
@@ -109,7 +111,7 @@ impl LagMonitor {
     /// Handles `Timer::Lag`: applies the oldest slice if it is finished, or ends the poll of the
     /// leaders. Returns false for a superseded timer. Otherwise the caller continues with
     /// `repeat_if_due`, or else `next_slice`, or else `begin_if_due`, and with `set_alarm`.
-    pub fn wake(&mut self, now: Now) -> bool {
+    pub fn wake(&mut self, now: Now, coordinators: &Coordinators) -> bool {
         if !self.alarm.take_due(now.ticks) {
             return false;
         }
@@ -124,7 +126,7 @@ impl LagMonitor {
                     self.work.0 += 1;
                     self.work.1 += part.commits.iter().filter(|it| it.is_queried).count();
                 }
-                self.groups.apply(part, now);
+                (self.groups).apply(part, &coordinators.groups.state.groups, now);
             }
         }
         true

@@ -14,7 +14,8 @@ impl Shard {
     pub(crate) fn continue_lag_round(&mut self) {
         let now = self.turn.now;
         let is_stopping = self.lifecycle.stopping.is_some();
-        if is_stopping || !self.lag.as_mut().is_some_and(|lag| lag.wake(now)) {
+        let wake = |lag: &mut Box<super::LagMonitor>| lag.wake(now, &self.coordinators);
+        if is_stopping || !self.lag.as_mut().is_some_and(wake) {
             return;
         }
         let (token, mut requests) = (self.turn.next_token(TokenOwner::Lag), Vec::new());

@@ -285,6 +285,7 @@ impl Collector<'_> {
         let is_compacted = config.cleanup.compact;
         let mut commit = Commit {
             topic: topic.name.clone(),
+            topic_id: topic.id,
             partition,
             stream: location.stream,
             offset: Offset(offset),

@@ -5,6 +5,7 @@
 //! the list of topics up to date, and `remote` the bytes in the object store.
 
 mod remote;
+pub mod samples;
 mod sweep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use crate::connection::client_row::ClientRow;
 use crate::metadata::MetadataCopy;
 use crate::partitions::ReplicaManager;
-use thalweg_base::activity::{Activity, TopicActivity, TopicCounts, TopicShape};
+use thalweg_base::activity::{Activity, RecentTraffic, TopicActivity, TopicCounts, TopicShape};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_base::{IdMap, Now, ShardId, Ticks};
 use thalweg_cluster::{Topic, Uuid};
@@ -48,8 +49,9 @@ pub struct TopicTraffic {
 }
 
 #[derive(Debug, Default)]
-struct Row {
-    counts: TopicCounts,
+pub struct Row {
+    pub counts: TopicCounts,
+    pub recent: RecentTraffic,
     stored_bytes: u64,
     /// The topic as the last sweep has measured it.
     topic: Option<Arc<Topic>>,
@@ -118,13 +120,15 @@ impl TopicTraffic {
         counts: TopicCounts,
         client: Option<&mut ClientRow>,
     ) {
-        if counts != TopicCounts::default()
-            && let Ok(topic) = metadata.find_topic(name, id)
-        {
-            self.change(&topic.name, |row| row.counts += counts);
-            if let Some(client) = client {
-                client.note_topic(&topic.name, counts);
-            }
+        if counts == TopicCounts::default() {
+            return;
+        }
+        let Ok(topic) = metadata.find_topic(name, id) else {
+            return ClientRow::note_errors(client, counts.errors);
+        };
+        self.change(&topic.name, |row| row.counts += counts);
+        if let Some(client) = client {
+            client.note_topic(&topic.name, counts);
         }
     }
 
@@ -139,6 +143,7 @@ impl TopicTraffic {
         let image = metadata.image();
         let mut has_more = image.is_some_and(|it| self.update(now, it, replicas));
         has_more |= self.update_remote(now.ticks, replicas);
+        self.take_commits(replicas);
         let count = self.changed.len().min(ACTIVITY_ROWS_MAX);
         for name in self.changed.drain(..count) {
             let Some(row) = self.rows.get_mut(&name) else {
@@ -157,6 +162,7 @@ impl TopicTraffic {
                     name,
                     counts: row.counts,
                     stored_bytes: row.stored_bytes,
+                    recent: std::mem::take(&mut row.recent),
                 }));
             }
         }
@@ -164,7 +170,7 @@ impl TopicTraffic {
     }
 
     /// Changes a topic's totals.
-    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Row)) {
+    pub fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Row)) {
         // `entry` would clone the name, whose reference count all cores share.
         let row = match self.rows.get_mut(name) {
             Some(row) => row,

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use thalweg_base::activity::{Activity, ClientActivity, Denial, GroupActivity, TopicShape};
+use thalweg_base::activity::{Activity, Denial, GroupActivity, TopicShape};
+use thalweg_base::client_activity::ClientActivity;
+use thalweg_base::delays::{Delay, DelayHistogram};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_runtime::{ConnectionId, Machine};
 
@@ -75,7 +77,11 @@ impl Observer {
 pub struct Reports {
     pub shapes: BTreeMap<Arc<str>, TopicShape>,
     pub stored_bytes: BTreeMap<(ShardId, Arc<str>), u64>,
+    /// The last report of each open connection, with the sum of its counts.
     pub clients: BTreeMap<(ShardId, u64), ClientActivity>,
+    pub closed_clients: Vec<ClientActivity>,
+    /// The delays of all topics, indexed by `Delay`.
+    pub delays: [DelayHistogram; Delay::ALL.len()],
     pub denials: Vec<Denial>,
     pub summaries: Vec<(NodeId, Arc<[u8]>)>,
     /// The number of reports about connections so far.
@@ -86,17 +92,26 @@ impl Reports {
     pub fn apply(&mut self, shard: ShardId, activity: Activity) {
         let is_first = shard == ShardId::ZERO;
         match activity {
-            Activity::Topic(it) => _ = self.stored_bytes.insert((shard, it.name), it.stored_bytes),
+            Activity::Topic(it) => {
+                let added = it.recent.delays.unwrap_or_default();
+                let sums = self.delays.iter_mut().flat_map(|it| &mut it.0);
+                (sums.zip(added.iter().flat_map(|it| it.0))).for_each(|(sum, more)| *sum += more);
+                self.stored_bytes.insert((shard, it.name), it.stored_bytes);
+            }
             Activity::TopicShape(it) if is_first => _ = self.shapes.insert(it.name.clone(), it),
             Activity::TopicRemoved(name) => {
                 self.shapes.retain(|it, _| !is_first || *it != name);
                 self.stored_bytes.remove(&(shard, name));
             }
-            Activity::Client(it) => {
+            Activity::Client(mut it) => {
+                it.counts += (self.clients.get(&(shard, it.id))).map_or_default(|it| it.counts);
                 self.client_reports += 1;
                 self.clients.insert((shard, it.id), *it);
             }
-            Activity::ClientRemoved(id) => assert!(self.clients.remove(&(shard, id)).is_some()),
+            Activity::ClientRemoved(id) => {
+                let last = self.clients.remove(&(shard, id)).expect("it was reported");
+                self.closed_clients.push(last);
+            }
             Activity::Denial(it) => self.denials.push(*it),
             Activity::Summary(node, it) if is_first => self.summaries.push((node, it)),
             Activity::Stages(_) => {}

@@ -135,6 +135,21 @@ fn a_disconnect_ends_the_clients_delayed_fetches() {
 }
 
 #[test]
+fn a_fetch_that_expires_below_min_bytes_has_the_records_that_arrived_meanwhile() {
+    let mut broker = Broker::start(2);
+    broker.create_topic("t", 1);
+    let (producer, consumer) = (broker.connect(), broker.connect());
+    broker.send(consumer, &fetch_of(&[("t", 0, 0)], 500, 1 << 20), 11);
+    broker.advance(Span::millis(100));
+
+    broker.produce(producer, "t", 0, b"x");
+
+    let (_, response) = broker.reply::<FetchRequest>(consumer, 11);
+    let records = response.responses[0].partitions[0].records.as_ref();
+    assert_eq!(records.map(Bytes::len), Some(batch_of(b"x").len()));
+}
+
+#[test]
 fn min_bytes_holds_for_the_whole_fetch_over_all_shards() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);

@@ -4,6 +4,7 @@ mod admin;
 mod admin_apis;
 mod broker_configs;
 mod broker_ids;
+mod client_delays;
 mod clients;
 mod consumer_groups;
 mod conversions;

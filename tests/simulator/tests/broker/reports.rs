@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::observer::{Observer, Reports};
 use super::*;
-use thalweg_base::activity::{ClientActivity, ClientCounts};
+use thalweg_base::client_activity::Count;
 use thalweg_base::limits::{ACTIVITY_TEXT_BYTES_MAX, CLIENT_TOPICS_MAX};
 
 /// Sends a request with this client id. Returns the bytes of the request and of its response.
@@ -53,23 +53,26 @@ fn a_connection_is_reported_with_its_totals_when_it_changes_and_until_it_closes(
 
     let reports = observer.watch(&mut broker, 5);
     let found: Vec<_> = reports.clients.values().cloned().collect();
-    let expected = ClientActivity {
-        id: found[0].id,
-        user: "ANONYMOUS".into(),
-        client_id: "app".into(),
-        host: "127.0.0.1".into(),
-        software: "some-library 1.2".into(),
-        counts: ClientCounts {
-            requests: 4,
-            in_bytes: sizes.iter().map(|it| it.0).sum(),
-            out_bytes: sizes.iter().map(|it| it.1).sum(),
-            routed_own: 2,
-            ..ClientCounts::default()
-        },
-        produces: vec!["in".into()],
-        consumes: vec!["out".into()],
-    };
-    assert_eq!((found, reports.client_reports), (vec![expected], 1));
+    assert_eq!((found.len(), reports.client_reports), (1, 1));
+    let it = &found[0];
+    let names = [&it.user, &it.client_id, &it.host, &it.software].map(|it| &**it);
+    assert_eq!(names, ["ANONYMOUS", "app", "127.0.0.1", "some-library 1.2"]);
+    for (count, expected) in [
+        (Count::Requests, 4),
+        (Count::InBytes, sizes.iter().map(|it| it.0).sum()),
+        (Count::OutBytes, sizes.iter().map(|it| it.1).sum()),
+        (Count::RoutedOwn, 2),
+        (Count::OpenedConnections, 1),
+        (Count::Errors, 1),
+        (Count::ProducedRecords, 1),
+        (Count::FetchedRecords, 1),
+    ] {
+        assert_eq!(it.counts[count], expected, "{count:?}");
+    }
+    assert_eq!(
+        [&it.produces[..], &it.consumes],
+        [["in".into()], ["out".into()]]
+    );
 
     broker.world.reset(client.0);
     assert_eq!(observer.watch(&mut broker, 1).clients, BTreeMap::new());
@@ -100,7 +103,7 @@ fn a_busy_connection_is_reported_once_a_second_within_bounds() {
     let reports = observer.watch(&mut broker, 2);
     assert!((seconds..=seconds + 2).contains(&(reports.client_reports as u64)));
     let client = reports.clients.values().next().expect("it is reported");
-    assert_eq!(client.counts.requests, topics.len() as u64 + 30);
+    assert_eq!(client.counts[Count::Requests], topics.len() as u64 + 30);
     assert_eq!(client.client_id.len(), ACTIVITY_TEXT_BYTES_MAX - 1);
     assert!(client.produces.len() <= CLIENT_TOPICS_MAX);
     assert_eq!(
@@ -128,8 +131,8 @@ fn a_connection_that_migrates_is_reported_by_its_new_shard_only() {
         let ((shard, _), client) = reports.clients.first_key_value().expect("one");
         (
             *shard,
-            client.counts.routed_own > 0,
-            client.counts.routed_mesh,
+            client.counts[Count::RoutedOwn] > 0,
+            client.counts[Count::RoutedMesh],
         )
     };
 

@@ -49,7 +49,7 @@ fn a_connection_is_reported_after_its_login_and_while_it_is_throttled() {
         let client = observer.watch(&mut broker, seconds).clients.values().next();
         let client = client.expect("it is reported");
         assert_eq!(&*client.user, "admin");
-        client.counts.throttled_ms
+        client.counts[thalweg_base::client_activity::Count::ThrottledMs]
     };
     assert!((2_000..=3_100).contains(&throttled_ms(3)));
     assert!(throttled_ms(20).abs_diff(pause_ms) < 50, "{pause_ms}");
