@@ -70,12 +70,14 @@ def consume(client: Fields) -> None:
     group = {"group.id": client["id"], "auto.offset.reset": client["start"]}
     consumer = Consumer(settings(client, {"fetch.min.bytes": "min_bytes"}) | group)
     consumer.subscribe([client["topic"]])
+    count = 0
     while True:
         record = consumer.poll(1)
         if record is not None and not record.error():
-            report("got", client["id"], record.partition(), record.offset(), client["sleep_ms"],
-                   now_us())
-            time.sleep(int(client["sleep_ms"]) / 1000)
+            count += 1
+            sleep_ms = int(client["sleep_ms"]) if count > int(client["prompt_records"]) else 0
+            report("got", client["id"], record.partition(), record.offset(), sleep_ms, now_us())
+            time.sleep(sleep_ms / 1000)
 
 
 def end_process(failure: threading.ExceptHookArgs) -> None:

@@ -165,7 +165,9 @@ def check_mistakes(trial: Trial) -> list[str]:
 
 
 def check_description(trial: Trial, mistake: Pipeline) -> None:
-    row = trial.describe(mistake.culprit)
+    # A machine that stalls can take a rate below its rule's minimum for a moment.
+    row = wait_for(f"{mistake.culprit} is described with a finding",
+                   lambda: (it := trial.describe(mistake.culprit))["findings"] and it, poll_s=1)
     assert mistake.library in row["software"], row
     assert mistake.topic in row["produces"] + row["consumes"], row
     assert [it["kind"] for it in row["findings"]] == [mistake.name], row

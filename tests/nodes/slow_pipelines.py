@@ -15,6 +15,7 @@ LINE = re.compile(rb"^(acked|got) (\S+) (\d+) (\d+) (\d+) (\d+)$", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Producer:
+    #: The most records a second.
     rate: int
     linger_ms: int = 0
     #: What follows each record: `nothing`, a `flush`, or a `close` and a new producer.
@@ -33,6 +34,8 @@ class Consumer:
 
     min_bytes: int = 0
     sleep_ms: int = 0
+    #: How many records it takes before it begins to sleep after each.
+    prompt_records: int = 0
     start: str = "latest"
 
 
@@ -83,9 +86,11 @@ REPLAYS = [Pipeline("replay", 3, Producer(5), 2 * (Consumer(sleep_ms=3, start="e
 MISTAKES = [
     Pipeline("linger", 3, Producer(40, linger_ms=500)),
     Pipeline("fetch_min_bytes", 1, Producer(10), (Consumer(min_bytes=1_000_000),)),
-    Pipeline("flush_per_record", 1, Producer(1000, after_record="flush")),
+    Pipeline("flush_per_record", 1, Producer(100_000, after_record="flush")),
     Pipeline("connection_per_record", 1, Producer(2, after_record="close")),
-    Pipeline("slow_member", 2, Producer(10), (Consumer(), Consumer(sleep_ms=2000))),
+    # The broker knows a member's progress only from its first commit on.
+    Pipeline("slow_member", 2, Producer(10),
+             (Consumer(), Consumer(sleep_ms=2000, prompt_records=50))),
     Pipeline("hot_partition", 3, Producer(40, linger_ms=80, hot_percent=80)),
 ]
 
@@ -141,10 +146,10 @@ class Measurements:
         start = now - WINDOW_S
         match mistake.name:
             case "linger":
-                # The broker's part of the time is the same for a healthy producer.
-                plain = replace(mistake, name="plain")
+                # A producer that flushes does not linger, so its time is the broker's part.
+                prompt = replace(mistake, name="flush_per_record")
                 return (self.ack_seconds(mistake.writer, start)
-                        - self.ack_seconds(plain.writer, start))
+                        - self.ack_seconds(prompt.writer, start))
             case "fetch_min_bytes":
                 return mean(self.waits(mistake, self.since(mistake.reader, start)))
             case "slow_member":

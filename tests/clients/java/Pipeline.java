@@ -107,10 +107,11 @@ public record Pipeline(String bootstrap, Map<String, String> fields) {
         var strings = new StringDeserializer();
         var consumer = new KafkaConsumer<>(settings, strings, strings);
         consumer.subscribe(List.of(fields.get("topic")));
-        while (true) {
+        for (long count = 0;;) {
             for (var record : consumer.poll(Duration.ofSeconds(1))) {
-                report("got", record.partition(), record.offset(), number("sleep_ms"));
-                sleepUntil(System.nanoTime() + number("sleep_ms") * 1_000_000);
+                long sleepMs = ++count > number("prompt_records") ? number("sleep_ms") : 0;
+                report("got", record.partition(), record.offset(), sleepMs);
+                sleepUntil(System.nanoTime() + sleepMs * 1_000_000);
             }
         }
     }

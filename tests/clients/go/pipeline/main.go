@@ -103,10 +103,14 @@ func (c client) consume() {
 		settings = append(settings, kgo.FetchMinBytes(int32(bytes)))
 	}
 	consumer := c.connect(settings)
-	for {
+	for count := 0; ; {
 		for record := range consumer.PollFetches(context.Background()).RecordsAll() {
-			c.report("got", record, int64(c.number("sleep_ms")))
-			time.Sleep(c.duration("sleep_ms"))
+			var sleep time.Duration
+			if count++; count > c.number("prompt_records") {
+				sleep = c.duration("sleep_ms")
+			}
+			c.report("got", record, sleep.Milliseconds())
+			time.Sleep(sleep)
 		}
 	}
 }
