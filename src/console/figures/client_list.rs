@@ -63,8 +63,8 @@ pub(super) fn clients(
         findings.iter_mut().for_each(|finding| finding.name(key));
         Client { key, sum, findings }
     }));
-    let own = clients.iter().flat_map(|client| client.findings.clone());
-    let own = Vec::from_iter(own.take(FINDINGS_MAX));
+    let of_requests = clients.iter().flat_map(|client| client.findings.clone());
+    let of_requests = Vec::from_iter(of_requests.take(FINDINGS_MAX));
     for finding in &all {
         let first =
             clients.partition_point(|it| Some(&it.key.client_id) < finding.client_id.as_ref());
@@ -73,7 +73,7 @@ pub(super) fn clients(
             client.add_if_named(finding);
         }
     }
-    all.extend(own);
+    all.extend(of_requests);
     all.sort_by(|one, other| {
         other
             .delay_seconds

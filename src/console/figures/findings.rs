@@ -158,7 +158,7 @@ fn connection_per_record(client: &ClientSum) -> Option<Finding> {
         let delay = connected.max(ack + age_seconds(recent).unwrap_or(0.0));
         let opened = rate(recent[Count::OpenedConnections], seconds);
         let message = format!(
-            "The client connects anew for each record, which takes {}, with {opened:.1} \
+            "The client connects again for each record, which takes {}, with {opened:.1} \
              connections and {:.1} producer ids a second: create one producer and keep it.",
             duration(delay),
             rate(recent[Count::ProducerIds], seconds)

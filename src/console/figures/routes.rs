@@ -82,6 +82,10 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
         let histogram = whole?.latency(&latency::name_of(api, None));
         histogram.quantile_seconds(quantile)
     };
+    let connected = |cluster: &Cluster| {
+        let clients = cluster.clients().into_values();
+        clients.filter(|it| it.row.connections > 0).count()
+    };
     let overview = json!({
         "topics": shapes.clone().count(),
         "partitions": shapes.map(|it| u64::from(it.partitions)).sum::<u64>(),
@@ -90,7 +94,7 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
         "stored_bytes": sum.stored_bytes,
         "max_lag_seconds": lags.into_iter().flatten().reduce(f64::max),
         "is_partial": partial.contains(&true) || !cluster.silent_nodes().is_empty(),
-        "clients": whole.map(|it| it.clients().values().filter(|it| it.row.connections > 0).count()),
+        "clients": whole.map(connected),
         "nodes": whole.map(|it| it.local_state().figures.links.len() + 1),
         "silent_nodes": whole.map_or_else(Vec::new, Cluster::silent_nodes),
         "produce_p50_seconds": quantile(TimedApi::Produce, 0.5),

@@ -47,11 +47,12 @@ impl ClientSum {
 
     /// Returns a count per second, unless none of the client's nodes has it.
     pub fn rate(&self, count: Count) -> Option<f64> {
-        let own = (self.seconds > 0.0).then(|| rate(self.counts[count], self.seconds));
+        let current = (self.seconds > 0.0).then(|| rate(self.counts[count], self.seconds));
         let older = self.row.rates.0.get(count as usize).copied();
-        own.into_iter()
+        current
+            .into_iter()
             .chain(older)
-            .reduce(|own, older| own + older)
+            .reduce(|current, older| current + older)
     }
 
     pub fn mean_seconds(&self, micros: Count, of: Count) -> Option<f64> {

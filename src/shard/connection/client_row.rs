@@ -91,18 +91,18 @@ impl ClientRow {
     /// Counts what the connection has written to a topic or read from it.
     #[inline]
     pub fn note_topic(&mut self, name: &Arc<str>, counts: TopicCounts) {
-        let own = &mut self.activity.counts;
-        own[Count::Errors] += counts.errors;
+        let totals = &mut self.activity.counts;
+        totals[Count::Errors] += counts.errors;
         let topics = match (counts.in_bytes, counts.out_bytes) {
             (0, 0) => return,
             (0, _) => {
-                own[Count::FetchedRecords] += counts.out_records;
-                own[Count::FetchedBytes] += counts.out_bytes;
+                totals[Count::FetchedRecords] += counts.out_records;
+                totals[Count::FetchedBytes] += counts.out_bytes;
                 &mut self.activity.consumes
             }
             _ => {
-                own[Count::ProducedRecords] += counts.in_records;
-                own[Count::ProducedBytes] += counts.in_bytes;
+                totals[Count::ProducedRecords] += counts.in_records;
+                totals[Count::ProducedBytes] += counts.in_bytes;
                 &mut self.activity.produces
             }
         };

@@ -393,6 +393,18 @@ pub struct Readable {
     pub mean: Ticks,
 }
 
+impl Readable {
+    pub fn followed_by(self, later: Self) -> Self {
+        let records = self.records.saturating_add(later.records.get());
+        let step = later.mean.since(self.mean).0 / u64::from(records.get());
+        Self {
+            records,
+            first: self.first,
+            mean: self.mean + Span(step * u64::from(later.records.get())),
+        }
+    }
+}
+
 impl FetchedPart {
     pub fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.payload.len()).sum()

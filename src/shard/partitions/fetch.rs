@@ -1,5 +1,6 @@
 //! The owner's side of a fetch: reads batches and registers waits for new ones.
 
+pub(super) mod commit_times;
 pub(super) mod tails;
 
 use crate::message::{FetchPart, FetchedPart, Message, ShardFetch, Wait};

@@ -11,7 +11,6 @@
 mod acks;
 mod append_times;
 mod budget;
-mod commit_times;
 mod compaction;
 pub mod damage;
 mod fetch;
@@ -66,7 +65,7 @@ pub struct ReplicaManager {
     pub partitions: Partitions,
     settled: Settled,
     acks: Acks,
-    pub commit_times: Option<Box<commit_times::CommitTimes>>,
+    pub commit_times: Option<Box<fetch::commit_times::CommitTimes>>,
     reads: Reads,
     next_reads: fetch::tails::NextReads,
     #[cfg(feature = "testing")]

@@ -133,12 +133,9 @@ impl ReplyBuilder {
     }
 
     /// Iterates over the partitions whose records are in the response, with their topics.
-    pub fn reads(&self) -> impl Iterator<Item = ((&str, Uuid), &FetchedPart)> {
+    pub fn reads(&self) -> impl Iterator<Item = (&TopicReply, &FetchedPart)> {
         self.parts.iter().filter_map(|part| match &part.outcome {
-            Outcome::Read(read) if read.is_sent => {
-                let topic = &self.topics[part.topic];
-                Some(((&*topic.name, Uuid::from_bytes(topic.id)), read))
-            }
+            Outcome::Read(read) if read.is_sent => Some((&self.topics[part.topic], read)),
             _ => None,
         })
     }

@@ -169,6 +169,12 @@ impl EarlierRead {
         let from = self.read.plan.from;
         self.read.plan = next.plan;
         self.read.plan.from = from;
+        if self.read.batches.is_empty() {
+            self.read.readable = next.readable;
+        } else if !next.batches.is_empty() {
+            let both = self.read.readable.zip(next.readable);
+            self.read.readable = both.map(|(earlier, later)| earlier.followed_by(later));
+        }
         self.read.batches.extend(next.batches);
         self.memory.resize_part(0, bytes);
         self.changes += 1;

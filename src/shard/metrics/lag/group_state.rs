@@ -70,6 +70,8 @@ pub struct TrackedGroup {
     /// The number of rounds that have measured the group.
     rounds: u64,
     history: GroupHistory,
+    /// The first round after the last rebalance.
+    rebalanced_at: Ticks,
     /// The result of the last round, or `None` until the first has ended.
     activity: Option<GroupActivity>,
     basis: Basis,
@@ -151,6 +153,9 @@ impl TrackedGroups {
             self.sums.basis.metadata_version = part.metadata_version;
         }
         let group = self.groups.entry(part.name.clone()).or_default();
+        if group.basis.progress.map(|it| it.rebalances) != Some(progress.rebalances) {
+            group.rebalanced_at = now.ticks;
+        }
         for commit in part.commits {
             let shows_end = |it: &Backlog| commit.is_queried && it.records_end > Some(it.start);
             if let Some(backlog) = commit.backlog.filter(shows_end) {
@@ -267,7 +272,7 @@ impl TrackedGroup {
         if let Some((oldest, kept)) = oldest.zip(commit.retention_ms) {
             findings.may_change_at(sums.warnings.add_expiry(oldest, kept, now));
         }
-        partition.add_trend(&commit, lag, sums, now.ticks);
+        partition.add_trend(&commit, lag, self.rebalanced_at, sums, now.ticks);
         sums.add(commit, lag);
     }
 
@@ -311,22 +316,27 @@ impl TrackedPartition {
     }
 
     /// Adds the partition to those in which slow members are searched, if its group has several.
-    fn add_trend(&mut self, commit: &Commit, lag: Lag, sums: &mut Sums, now: Ticks) {
-        let progress = sums.basis.progress.filter(|it| it.members > 1);
+    fn add_trend(
+        &mut self,
+        commit: &Commit,
+        lag: Lag,
+        rebalanced_at: Ticks,
+        sums: &mut Sums,
+        now: Ticks,
+    ) {
+        let has_several = sums.basis.progress.is_some_and(|it| it.members > 1);
         // No member is to blame for an election or an open transaction.
         let is_free = !lag.is_partial && self.backlog.is_some_and(|it| it.held_by.is_none());
-        match progress.filter(|_| is_free && sums.partitions < SLOW_MEMBER_PARTITIONS_MAX) {
-            None => self.rounds = Rounds::default(),
-            Some(GroupProgress { rebalances, .. }) => {
-                let trend = (self.rounds).observe(commit.offset.0, lag.records, rebalances, now);
-                sums.trends.extend(trend.map(|trend| PartitionTrend {
-                    topic: commit.topic.clone(),
-                    topic_id: commit.topic_id,
-                    partition: commit.partition,
-                    trend,
-                }));
-            }
+        if !has_several || !is_free || sums.partitions >= SLOW_MEMBER_PARTITIONS_MAX {
+            return self.rounds.clear();
         }
+        let trend = (self.rounds).observe(commit.offset.0, lag.records, rebalanced_at, now);
+        sums.trends.extend(trend.map(|trend| PartitionTrend {
+            topic: commit.topic.clone(),
+            topic_id: commit.topic_id,
+            partition: commit.partition,
+            trend,
+        }));
     }
 
     /// Returns whether `offset` is that of the partition's last record, which may have been there

@@ -29,7 +29,8 @@ const DELAY_MIN: Span = Span::seconds(10);
 #[derive(Debug, Default)]
 pub struct Rounds {
     rounds: Vec<Round>,
-    rebalances: u64,
+    /// The time of that rebalance or rewind.
+    since: Ticks,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +49,8 @@ pub struct Trend {
     /// For how long the oldest uncommitted record has been readable, now and at worst.
     delay: Span,
     worst_delay: Span,
+    /// Whether a backlog has had too few commits to show its pace. One poll of it can take minutes.
+    is_unknown: bool,
 }
 
 #[derive(Debug)]
@@ -59,20 +62,25 @@ pub struct PartitionTrend {
 }
 
 impl Rounds {
+    pub fn clear(&mut self) {
+        self.rounds = Vec::new();
+    }
+
     /// Adds a round, and returns the trend once there is one.
     pub fn observe(
         &mut self,
         committed: i64,
         lag: u64,
-        rebalances: u64,
+        rebalanced_at: Ticks,
         at: Ticks,
     ) -> Option<Trend> {
         let is_rewound = self
             .rounds
             .last()
             .is_some_and(|it| committed < it.committed);
-        if is_rewound || std::mem::replace(&mut self.rebalances, rebalances) != rebalances {
-            self.rounds.clear();
+        let since = if is_rewound { at } else { rebalanced_at };
+        if self.since < since {
+            (self.since, self.rounds) = (since, Vec::new());
         }
         if self.rounds.len() == ROUNDS_MAX {
             self.rounds.remove(0);
@@ -86,13 +94,24 @@ impl Rounds {
         };
         round.delay = self.delay_in(round);
         self.rounds.push(round);
-        let first = self.rounds[0];
-        (at.since(first.at) >= TREND_WAIT).then(|| Trend {
-            produced: end.saturating_sub(first.end).max(0).unsigned_abs(),
-            consumed: committed.abs_diff(first.committed),
+        let is_backlog = round.delay.0 > at.since(self.since).0 + DELAY_MIN.0;
+        let between_commits = self.between_commits().filter(|_| is_backlog);
+        let (first, last) = between_commits.unwrap_or((self.rounds[0], round));
+        (at.since(self.rounds[0].at) >= TREND_WAIT).then(|| Trend {
+            produced: last.end.saturating_sub(first.end).max(0).unsigned_abs(),
+            consumed: last.committed.abs_diff(first.committed),
             delay: round.delay,
             worst_delay: (self.rounds.iter()).fold(Span(0), |worst, it| it.delay.max(worst)),
+            is_unknown: is_backlog && between_commits.is_none(),
         })
+    }
+
+    /// Returns the first and the last round that have found a new commit, if they are far apart.
+    fn between_commits(&self) -> Option<(Round, Round)> {
+        let pairs = self.rounds.array_windows();
+        let mut commits = pairs.filter(|[before, after]| before.committed < after.committed);
+        let ([_, first], [_, last]) = (commits.next()?, commits.next_back()?);
+        (last.at.since(first.at) >= TREND_WAIT).then_some((*first, *last))
     }
 
     /// Estimates for how long the record at the committed offset has been readable.
@@ -126,12 +145,14 @@ impl Trend {
             consumed: self.consumed.saturating_add(other.consumed),
             delay: self.delay.max(other.delay),
             worst_delay: self.worst_delay.max(other.worst_delay),
+            is_unknown: self.is_unknown || other.is_unknown,
         }
     }
 
     /// Returns false for a replay, which takes records faster than they arrive.
     fn falls_behind(self) -> bool {
-        self.delay >= DELAY_MIN && self.consumed < self.produced - self.produced / 10
+        let is_slower = self.consumed < self.produced - self.produced / 10;
+        self.delay >= DELAY_MIN && is_slower && !self.is_unknown
     }
 }
 
@@ -197,6 +218,7 @@ mod tests {
             owned: vec![(Uuid::nil(), partition)],
             ..AssignedMember::default()
         };
+        let joined = Ticks(0) + Span::seconds(99);
         for second in (100..=128).step_by(4) {
             let trends = (0..).zip(&mut rounds).filter_map(|(partition, rounds)| {
                 let offset = committed(partition, second);
@@ -205,7 +227,7 @@ mod tests {
                     topic: "t".into(),
                     topic_id: Uuid::nil(),
                     partition,
-                    trend: rounds.observe(offset, (second * 100 - offset) as u64, 1, at)?,
+                    trend: rounds.observe(offset, (second * 100 - offset) as u64, joined, at)?,
                 })
             });
             let slow = find(&Vec::from_iter(trends), || vec![member(0), member(1)]);
@@ -226,6 +248,19 @@ mod tests {
         });
 
         assert_eq!(found, [("m1".to_owned(), 23)].into());
+    }
+
+    #[test]
+    fn a_member_with_an_old_backlog_is_judged_only_from_one_commit_to_another() {
+        let with_backlog = |committed: fn(i64) -> i64| {
+            check(|member, second| match member {
+                0 => keeping_up(second, 5),
+                _ => committed(second),
+            })
+        };
+
+        assert_eq!(with_backlog(|_| 500).len(), 0);
+        assert_eq!(with_backlog(|second| keeping_up(second, 5) / 4).len(), 1);
     }
 
     #[test]

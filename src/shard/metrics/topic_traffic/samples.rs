@@ -8,6 +8,7 @@ use thalweg_base::Ticks;
 use thalweg_base::client_activity::Count;
 use thalweg_base::delays::Delay;
 use thalweg_cluster::Uuid;
+use thalweg_wire::fetch_reply::TopicReply;
 
 use super::TopicTraffic;
 
@@ -25,7 +26,7 @@ impl TopicTraffic {
     pub fn measure_read(
         &mut self,
         metadata: &MetadataCopy,
-        (name, id): (&str, Uuid),
+        topic: &TopicReply,
         read: &FetchedPart,
         sample: FetchSample,
         client: &mut ClientRow,
@@ -43,7 +44,7 @@ impl TopicTraffic {
             counts[Count::WithheldRecords] += records;
             counts.add_weighted(Count::WithheldMicros, mean.0 / 1_000, records);
         }
-        if let Ok(topic) = metadata.find_topic(name, id) {
+        if let Ok(topic) = metadata.find_topic(&topic.name, Uuid::from_bytes(topic.id)) {
             self.change(&topic.name, |row| {
                 let delays = row.recent.delay(Delay::UntilFetch);
                 delays.note_spread(mean, longest, records);

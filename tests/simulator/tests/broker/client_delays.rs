@@ -88,6 +88,37 @@ fn a_fetch_that_waits_for_min_bytes_delays_its_records_and_a_replay_does_not() {
 }
 
 #[test]
+fn records_that_arrive_between_the_fetches_of_a_tailing_consumer_all_count() {
+    let (mut broker, mut observer) = start(2, 2);
+    let known = broker
+        .world
+        .machine(ShardId::ZERO)
+        .and_then(|it| it.parts().metadata.image());
+    let owner = known
+        .and_then(|it| it.partition("t", 0))
+        .expect("it exists")
+        .shard;
+    let (producer, consumer) = (broker.connect(), broker.connect_to(1 - owner.0));
+    let fetch = |offset| fetch_of(&[("t", 0, offset), ("t", 1, 0)], 1_000, 1);
+
+    for round in 0..10 {
+        broker.send(consumer, &fetch(round * 4), 11);
+        broker.advance(Span::millis(5));
+        broker.produce(producer, "t", 0, b"x");
+        broker.reply::<FetchRequest>(consumer, 11);
+        for _ in 0..3 {
+            broker.produce(producer, "t", 0, b"x");
+            broker.advance(Span::millis(100));
+        }
+        broker.call(consumer, &fetch(round * 4 + 1), 11);
+    }
+
+    let counts = total(&mut broker, &mut observer);
+    assert_eq!(counts[Count::ReadRecords], 39);
+    assert_mean(counts[Count::ReadableMicros], 39, 155);
+}
+
+#[test]
 fn connections_that_close_before_their_first_report_still_count() {
     let (mut broker, mut observer) = start(2, 1);
 
@@ -111,7 +142,7 @@ fn connections_that_close_before_their_first_report_still_count() {
 }
 
 #[test]
-fn samples_estimate_the_requests_and_tell_serial_ones_from_pipelined_ones() {
+fn samples_estimate_the_requests_and_how_many_of_them_are_serial() {
     for (in_flight, serial) in [(1, 1_000), (5, 200)] {
         let (mut broker, mut observer) = start(1, 1);
         let (socket, request) = (broker.connect(), produce_of("t", 0, -1, batch_of(b"x")));
