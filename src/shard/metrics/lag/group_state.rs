@@ -7,12 +7,14 @@ use std::sync::Arc;
 use thalweg_base::activity::{Activity, GroupActivity, GroupStatus, TopicLag};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_base::{IdMap, Now, Ticks, WallMs};
-use thalweg_groups::GroupProgress;
+use thalweg_cluster::Uuid;
+use thalweg_groups::{GroupProgress, Groups};
 use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, Offset};
 
 use super::changes::Changes;
 use super::partition_lag::Lag;
+use super::slow_members::{self, PartitionTrend, Rounds, SLOW_MEMBER_PARTITIONS_MAX};
 use super::status::{Findings, GroupHistory, PartitionHistory};
 use super::status_notes::{Evidence, StuckPartition, StuckPartitions};
 use super::warnings::{HELD_WAIT, Warnings};
@@ -35,6 +37,7 @@ pub struct GroupPart {
 #[derive(Debug)]
 pub struct Commit {
     pub topic: Arc<str>,
+    pub topic_id: Uuid,
     pub partition: i32,
     pub stream: StreamId,
     /// The committed offset, or a share partition's start offset.
@@ -67,6 +70,8 @@ pub struct TrackedGroup {
     /// The number of rounds that have measured the group.
     rounds: u64,
     history: GroupHistory,
+    /// The first round after the last rebalance.
+    rebalanced_at: Ticks,
     /// The result of the last round, or `None` until the first has ended.
     activity: Option<GroupActivity>,
     basis: Basis,
@@ -91,6 +96,7 @@ struct TrackedPartition {
     /// leader cannot tell, so that an election or a slow disk does not reset an alert.
     counted: Lag,
     history: PartitionHistory,
+    rounds: Rounds,
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +106,7 @@ struct Sums {
     findings: Findings,
     stuck: StuckPartitions,
     warnings: Warnings,
+    trends: Vec<PartitionTrend>,
     basis: Basis,
 }
 
@@ -132,7 +139,7 @@ impl TrackedGroups {
     }
 
     /// Applies the next part of a round.
-    pub fn apply(&mut self, part: GroupPart, now: Now) {
+    pub fn apply(&mut self, part: GroupPart, groups: &Groups, now: Now) {
         let Some(progress) = part.progress else {
             self.sums = Sums::default();
             if self.groups.remove(&part.name).is_some() {
@@ -146,6 +153,9 @@ impl TrackedGroups {
             self.sums.basis.metadata_version = part.metadata_version;
         }
         let group = self.groups.entry(part.name.clone()).or_default();
+        if group.basis.progress.map(|it| it.rebalances) != Some(progress.rebalances) {
+            group.rebalanced_at = now.ticks;
+        }
         for commit in part.commits {
             let shows_end = |it: &Backlog| commit.is_queried && it.records_end > Some(it.start);
             if let Some(backlog) = commit.backlog.filter(shows_end) {
@@ -161,7 +171,8 @@ impl TrackedGroups {
         let status = (group.history).assess(sums.findings, sums.records(), has_members, now.ticks);
         let [lags, partial_lags] = [false, true]
             .map(|is_partial| sums.lags(is_partial, group.activity.as_ref(), now.wall));
-        if lags.iter().any(|lag| lag.measured_at == Some(now.wall)) {
+        let slow_members = slow_members::find(&sums.trends, || groups.assigned_members(&part.name));
+        if lags.iter().any(|lag| lag.measured_at == Some(now.wall)) || !slow_members.is_empty() {
             // If the group stops now, the next round must report that its lag grows.
             sums.findings.may_change_at(Some(now.ticks));
         }
@@ -175,6 +186,7 @@ impl TrackedGroups {
             notes: sums.notes(status, &lags, &group.history, now),
             lags,
             partial_lags,
+            slow_members,
         };
         if group.activity.as_ref() != Some(&activity) {
             group.activity = Some(activity);
@@ -260,6 +272,7 @@ impl TrackedGroup {
         if let Some((oldest, kept)) = oldest.zip(commit.retention_ms) {
             findings.may_change_at(sums.warnings.add_expiry(oldest, kept, now));
         }
+        partition.add_trend(&commit, lag, self.rebalanced_at, sums, now.ticks);
         sums.add(commit, lag);
     }
 
@@ -300,6 +313,30 @@ impl TrackedPartition {
         }
         self.counted = Lag::or_earlier(lag, earlier);
         self.counted
+    }
+
+    /// Adds the partition to those in which slow members are searched, if its group has several.
+    fn add_trend(
+        &mut self,
+        commit: &Commit,
+        lag: Lag,
+        rebalanced_at: Ticks,
+        sums: &mut Sums,
+        now: Ticks,
+    ) {
+        let has_several = sums.basis.progress.is_some_and(|it| it.members > 1);
+        // No member is to blame for an election or an open transaction.
+        let is_free = !lag.is_partial && self.backlog.is_some_and(|it| it.held_by.is_none());
+        if !has_several || !is_free || sums.partitions >= SLOW_MEMBER_PARTITIONS_MAX {
+            return self.rounds.clear();
+        }
+        let trend = (self.rounds).observe(commit.offset.0, lag.records, rebalanced_at, now);
+        sums.trends.extend(trend.map(|trend| PartitionTrend {
+            topic: commit.topic.clone(),
+            topic_id: commit.topic_id,
+            partition: commit.partition,
+            trend,
+        }));
     }
 
     /// Returns whether `offset` is that of the partition's last record, which may have been there
