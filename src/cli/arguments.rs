@@ -55,7 +55,8 @@ pub enum Command {
         thalweg serve --config server.properties --override log.retention.hours=24"
     )]
     Serve(Serve),
-    /// Create, list, describe, alter, replicate and delete topics, on any Kafka broker.
+    /// Create, list, describe, alter, replicate and delete topics, on any Kafka broker. Show their
+    /// traffic, on Thalweg.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg topic create orders --partitions 6"

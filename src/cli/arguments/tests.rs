@@ -112,6 +112,8 @@ fn every_client_command_defaults_to_localhost_9092() {
     without.sort_unstable();
 
     let offline = [
+        "client describe",
+        "client list",
         "cluster recover",
         "completions",
         "demo",
@@ -127,6 +129,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         "serve",
         "tier list",
         "top",
+        "topic traffic",
     ];
     assert_eq!(without, offline.map(|name| format!("thalweg {name}")));
     let parsed = Arguments::parse_from(["thalweg", "topic", "list"]);
