@@ -35,6 +35,8 @@ from slow_pipelines import (
 
 NAMED_WITHIN_S = 30
 ERROR_MAX = 0.2
+#: The broker's window moves in steps of 10 s. By this time, a client's slow start has left it.
+SETTLED_S = WINDOW_S + 12
 #: A figure is compared this many times, a second apart, and its median error counts.
 COMPARISONS = 9
 HISTORY_RECORDS = 30_000
@@ -141,6 +143,8 @@ def check_mistakes(trial: Trial) -> list[str]:
     """Returns the findings that are late or inexact. These need not end the trial."""
     trial.watch_until("each mistake is named",
                       lambda: [it.culprit for it in trial.mistakes if it not in trial.named_at])
+    settled = max(trial.measured.events[it.culprit][0].at for it in trial.mistakes) + SETTLED_S
+    trial.watch_for(settled - time.time())
     pairs: dict[Pipeline, list[tuple[float, float]]] = {it: [] for it in trial.mistakes}
 
     def compare() -> list[str]:
