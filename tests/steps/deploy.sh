@@ -40,6 +40,3 @@ try_on_kubernetes() { # the name of a script in tests/deploy, and its further ar
     log_ends "$SCRATCH/$1"/*.log
     return 1
 }
-
-# Its step is declared last, because an earlier place would move others to another rotating part.
-source tests/steps/pipelines.sh
