@@ -109,10 +109,14 @@ impl CommandConfig {
     }
 }
 
-/// Adds the flag to `command` and to those of its subcommands that connect to a broker.
+/// Adds the flag to `command` and to those of its subcommands that connect to a broker or log in at
+/// its console.
 pub(super) fn add_flag(command: clap::Command) -> clap::Command {
-    let is_server = |flag: &Arg| flag.get_long() == Some("bootstrap-server");
-    if !["doctor", "top"].contains(&command.get_name()) && !command.get_arguments().any(is_server) {
+    let is_server = |flag: &Arg| {
+        flag.get_long() == Some("bootstrap-server")
+            || flag.get_long() == Some("allow-plaintext-login")
+    };
+    if command.get_name() != "doctor" && !command.get_arguments().any(is_server) {
         return command.mut_subcommands(add_flag);
     }
     let flag = Arg::new(FLAG).long(FLAG).value_name("FILE");

@@ -22,6 +22,15 @@ const SUBCOMMAND_FLAGS: [&str; 6] = [
 ];
 /// The flags that are also accepted before the subcommand.
 const GLOBAL_FLAGS: [&str; 2] = ["--bootstrap-server", "--command-config"];
+/// The flags with which tools name a broker.
+const BROKER_FLAGS: &[&str] = &[
+    "--bootstrap-server",
+    "--port",
+    "--host",
+    "-b",
+    "--broker-list",
+    "--brokers",
+];
 
 /// A command, flags of other tools that it does not accept, and their equivalent. The first match
 /// counts, and an empty command matches all.
@@ -153,18 +162,9 @@ const EQUIVALENTS: &[Equivalent] = &[
     ("acl", &["--allow-host", "--deny-host"], "--host ADDRESS"),
     ("acl", &["--resource-pattern-type"], "--topic-prefix PREFIX"),
     ("user", &["--password", "-p"], "--password-file FILE"),
-    (
-        "top",
-        &[
-            "--bootstrap-server",
-            "--port",
-            "--host",
-            "-b",
-            "--broker-list",
-            "--brokers",
-        ],
-        "--console URL",
-    ),
+    ("top", BROKER_FLAGS, "--console URL"),
+    ("client", BROKER_FLAGS, "--console URL"),
+    ("topic traffic", BROKER_FLAGS, "--console URL"),
     (
         "",
         &[

@@ -216,7 +216,7 @@ fn every_command_that_connects_to_a_broker_takes_client_properties() {
     for (path, command) in leaves() {
         let has = |name| (command.get_arguments()).any(|flag| flag.get_long() == Some(name));
         let connects =
-            has("bootstrap-server") || ["thalweg doctor", "thalweg top"].contains(&&*path);
+            has("bootstrap-server") || has("allow-plaintext-login") || path == "thalweg doctor";
 
         assert_eq!(has("command-config"), connects, "{path}");
     }

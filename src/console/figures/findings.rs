@@ -85,8 +85,8 @@ fn linger(client: &ClientSum) -> Option<Finding> {
     let persists = client.counts[Count::LingerSeconds] >= 6 && recent[Count::LingerSeconds] >= 3;
     (persists && delay >= DELAY_SECONDS_MIN).then(|| {
         let message = format!(
-            "Records wait {} in the producer before they are sent: check linger.ms, which seems \
-             to be about {:.0}.",
+            "Records are {} old on arrival, because batches fill for about {:.0} ms: check \
+             linger.ms, unless the application collects them for that long.",
             duration(delay),
             (longest * 20.0).round() * 50.0
         );
@@ -180,8 +180,8 @@ pub(super) fn age_seconds(counts: &ClientCounts) -> Option<f64> {
 pub(super) fn slow_member(group: &Arc<str>, member: &SlowMember) -> Finding {
     let delay = member.delay_ms as f64 / 1e3;
     let message = format!(
-        "Member {} of group {group} is {} behind on {}-{} and falls further behind, while another \
-         member keeps up: check how long it takes for each record.",
+        "The commits of member {} of group {group} are {} behind on {}-{}, while another member \
+         keeps up: check how long it takes for each record, unless it is paused or commits rarely.",
         member.member_id,
         duration(delay),
         member.topic,

@@ -67,24 +67,21 @@ impl Timestamps {
         self.compare(batch);
         let age = |timestamp: WallMs| wall.0.saturating_sub(timestamp.0);
         let lowest = self.lowest_age(age(batch.newest), now);
-        let is_clock_right = lowest.unsigned_abs() <= OFFSET_MS_MAX;
-        let offset = if is_clock_right {
-            lowest.min(0)
-        } else {
-            lowest
-        };
+        // The wide batches of a wrong clock cannot be told from those of old events.
+        if lowest.unsigned_abs() > OFFSET_MS_MAX {
+            return;
+        }
+        let offset = lowest.min(0);
         let [first, newest] = [batch.first, batch.newest].map(|it| age(it).saturating_sub(offset));
         if now < self.event_times_until || first > AGE_MS_MAX {
             return;
         }
         let first_micros = first.unsigned_abs() * 1_000;
         let mean_micros = first_micros.midpoint(newest.unsigned_abs() * 1_000);
-        if is_clock_right {
-            counts[Count::AgedRecords] += records;
-            counts.add_weighted(Count::AgeMicros, mean_micros, records);
-            let [mean, longest] = [mean_micros, first_micros].map(Span::micros);
-            ages.note_spread(mean, longest, records);
-        }
+        counts[Count::AgedRecords] += records;
+        counts.add_weighted(Count::AgeMicros, mean_micros, records);
+        let [mean, longest] = [mean_micros, first_micros].map(Span::micros);
+        ages.note_spread(mean, longest, records);
         if self.has_compared {
             counts[Count::HeldRecords] += records;
             counts.add_weighted(Count::HeldMicros, mean_micros, records);
@@ -134,7 +131,7 @@ mod tests {
     const START_MS: i64 = 1_700_000_000_123;
 
     /// Measures 20 batches that arrive `gap_ms` apart. `ages` gives those of a batch's first and
-    /// newest record. Returns the mean age, the same without the offset, and the wide batches.
+    /// newest record. Returns the mean age, that of compared batches, and the wide batches.
     fn check(gap_ms: i64, ages: impl Fn(i64) -> (i64, i64)) -> (Option<u64>, Option<u64>, u64) {
         let (mut timestamps, mut counts) = (Timestamps::default(), ClientCounts::default());
         for number in 0..20 {
@@ -165,13 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_has_no_age_but_still_shows_a_linger() {
+    fn a_clock_that_is_off_has_no_age_and_shows_no_linger() {
         for offset in [-60_000, 60_000] {
             let lingering = check(510, |_| (offset + 502, offset + 2));
             let healthy = check(6, |_| (offset + 6, offset + 2));
 
-            assert_eq!(lingering, (None, Some(250), 18));
-            assert_eq!(healthy, (None, Some(2), 0));
+            assert_eq!([lingering, healthy], [(None, None, 0); 2]);
         }
     }
 
@@ -186,9 +182,10 @@ mod tests {
             let age = (START_MS + number * 70) % 1_000;
             (age, age)
         });
+        let an_hour_old = check(1_000, |_| (3_600_950, 3_600_000));
         let absent = check(10, |number| (START_MS + number * 10 + 1, 0));
 
-        assert_eq!([unordered, backfilled], [(None, None, 0); 2]);
+        assert_eq!([unordered, backfilled, an_hour_old], [(None, None, 0); 3]);
         assert_eq!([rounded, absent], [(None, None, 0); 2]);
     }
 }

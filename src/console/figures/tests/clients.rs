@@ -67,8 +67,8 @@ fn check(counts: &[(Count, u64)], changes: &[(Count, u64)]) -> Vec<String> {
 #[test]
 fn each_mistake_of_a_client_has_one_sentence_with_its_figure() {
     let expected = [
-        "Records wait 250 ms in the producer before they are sent: check linger.ms, which seems \
-         to be about 500.",
+        "Records are 250 ms old on arrival, because batches fill for about 500 ms: check \
+         linger.ms, unless the application collects them for that long.",
         "Records wait 250 ms in the broker, because each fetch waits up to 500 ms for 1000000 \
          bytes: lower fetch.min.bytes.",
         "The producer waits 3.3 ms for each record before it sends the next, which limits it to \

@@ -24,6 +24,10 @@ const ROUNDS_MAX: usize = 8;
 const TREND_WAIT: Span = Span::seconds(7);
 /// The shortest delay of a slow member: twice the default commit interval.
 const DELAY_MIN: Span = Span::seconds(10);
+/// The longest commit interval that is allowed for.
+const COMMIT_INTERVAL_MAX: Span = Span::seconds(60);
+/// A commit that leaves less than this delay has caught up. A round may find it this much later.
+const CAUGHT_UP: Span = Span(LAG_ROUND_WAIT.0 + Span::seconds(1).0);
 
 /// A partition's last rounds since the group's last rebalance or rewind, oldest first.
 #[derive(Debug, Default)]
@@ -31,6 +35,8 @@ pub struct Rounds {
     rounds: Vec<Round>,
     /// The time of that rebalance or rewind.
     since: Ticks,
+    /// The delay from which the last commit has caught up: about the commit interval.
+    recovered: Span,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +55,8 @@ pub struct Trend {
     /// For how long the oldest uncommitted record has been readable, now and at worst.
     delay: Span,
     worst_delay: Span,
-    /// Whether a backlog has had too few commits to show its pace. One poll of it can take minutes.
+    /// Whether a backlog has had too few commits to show its pace, since one poll of it can take
+    /// minutes, or the next commit is not due yet.
     is_unknown: bool,
 }
 
@@ -81,6 +88,8 @@ impl Rounds {
         let since = if is_rewound { at } else { rebalanced_at };
         if self.since < since {
             (self.since, self.rounds) = (since, Vec::new());
+            // A partition without an offset has its first round after the first commit.
+            self.note_recovery(at.since(since));
         }
         if self.rounds.len() == ROUNDS_MAX {
             self.rounds.remove(0);
@@ -93,8 +102,18 @@ impl Rounds {
             delay: Span(0),
         };
         round.delay = self.delay_in(round);
+        if let Some(&last) = self.rounds.last() {
+            // An estimate from the rate of arrivals would soar when the producers stop.
+            if last.delay.0 > 0 && last.end > self.rounds[0].end {
+                round.delay = round.delay.min(Span(last.delay.0 + at.since(last.at).0));
+            }
+            if last.committed < committed && round.delay < CAUGHT_UP {
+                self.note_recovery(last.delay);
+            }
+        }
         self.rounds.push(round);
         let is_backlog = round.delay.0 > at.since(self.since).0 + DELAY_MIN.0;
+        let is_awaited = round.delay >= DELAY_MIN && round.delay.0 < self.recovered.0 + CAUGHT_UP.0;
         let between_commits = self.between_commits().filter(|_| is_backlog);
         let (first, last) = between_commits.unwrap_or((self.rounds[0], round));
         (at.since(self.rounds[0].at) >= TREND_WAIT).then(|| Trend {
@@ -102,8 +121,16 @@ impl Rounds {
             consumed: last.committed.abs_diff(first.committed),
             delay: round.delay,
             worst_delay: (self.rounds.iter()).fold(Span(0), |worst, it| it.delay.max(worst)),
-            is_unknown: is_backlog && between_commits.is_none(),
+            is_unknown: (is_backlog && between_commits.is_none()) || is_awaited,
         })
+    }
+
+    fn note_recovery(&mut self, delay: Span) {
+        self.recovered = if delay <= COMMIT_INTERVAL_MAX {
+            delay
+        } else {
+            Span(0)
+        };
     }
 
     /// Returns the first and the last round that have found a new commit, if they are far apart.
@@ -206,12 +233,22 @@ fn cut_member_id(id: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::RangeInclusive;
+
     use super::*;
 
     /// Runs a round each 4 s for 28 s, while two partitions get 100 records a second. `committed`
     /// gives the offset of member 0 or 1 at a second. Returns the members ever found, with the last
     /// delay in seconds.
     fn check(committed: impl Fn(i32, i64) -> i64) -> BTreeMap<String, u64> {
+        check_during(100..=128, |second| second * 100, committed)
+    }
+
+    fn check_during(
+        seconds: RangeInclusive<i64>,
+        end: fn(i64) -> i64,
+        committed: impl Fn(i32, i64) -> i64,
+    ) -> BTreeMap<String, u64> {
         let (mut rounds, mut found) = (<[Rounds; 2]>::default(), BTreeMap::new());
         let member = |partition: i32| AssignedMember {
             id: format!("m{partition}").into(),
@@ -219,7 +256,7 @@ mod tests {
             ..AssignedMember::default()
         };
         let joined = Ticks(0) + Span::seconds(99);
-        for second in (100..=128).step_by(4) {
+        for second in seconds.step_by(4) {
             let trends = (0..).zip(&mut rounds).filter_map(|(partition, rounds)| {
                 let offset = committed(partition, second);
                 let at = Ticks(0) + Span::seconds(second as u64);
@@ -227,7 +264,7 @@ mod tests {
                     topic: "t".into(),
                     topic_id: Uuid::nil(),
                     partition,
-                    trend: rounds.observe(offset, (second * 100 - offset) as u64, joined, at)?,
+                    trend: rounds.observe(offset, (end(second) - offset) as u64, joined, at)?,
                 })
             });
             let slow = find(&Vec::from_iter(trends), || vec![member(0), member(1)]);
@@ -261,6 +298,27 @@ mod tests {
 
         assert_eq!(with_backlog(|_| 500).len(), 0);
         assert_eq!(with_backlog(|second| keeping_up(second, 5) / 4).len(), 1);
+    }
+
+    #[test]
+    fn a_member_that_commits_less_often_than_another_is_not_slow() {
+        let committed = |member, second| keeping_up(second, [5, 20][member as usize]);
+
+        let found = check_during(120..=300, |second| second * 100, committed);
+
+        assert_eq!(found, BTreeMap::new());
+    }
+
+    #[test]
+    fn a_delay_grows_no_faster_than_time_when_the_producers_stop() {
+        let end = |second: i64| second.min(141) * 100;
+
+        let found = check_during(100..=200, end, |member, second| match member {
+            0 => keeping_up(second, 5).min(end(second)),
+            _ => 10_000,
+        });
+
+        assert!((40..=70).contains(&found["m1"]), "{found:?}");
     }
 
     #[test]

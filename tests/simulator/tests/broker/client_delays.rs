@@ -49,7 +49,10 @@ fn a_lingering_batch_has_an_age_unless_its_clock_is_off_and_a_time_until_its_com
         let delays = observer.others.delays;
         let records = |delay: Delay| delays[delay as usize].0.iter().rev().skip(1).sum::<u64>();
         let aged = if offset_ms == 0 { 20 } else { 0 };
-        assert_mean(counts[Count::HeldMicros], counts[Count::HeldRecords], 250);
+        match offset_ms {
+            0 => assert_mean(counts[Count::HeldMicros], counts[Count::HeldRecords], 250),
+            _ => assert_eq!(counts[Count::HeldRecords], 0),
+        }
         assert_eq!(counts[Count::AgedRecords], aged);
         assert_eq!(Delay::ALL.map(records), [aged, 20, 0]);
     }
