@@ -160,7 +160,11 @@ impl Nodes {
     pub fn produce(&self, from: u32, until: u32) {
         let lines: String = (from..until).map(|number| format!("{number}\n")).collect();
         if let Err(message) = self.try_run("produce orders", &lines) {
-            panic!("records from {from} on are not all acknowledged: {message}");
+            let status = self.try_run("cluster status", "");
+            let logs =
+                [0, 1, 2].map(|it| std::fs::read_to_string(self.log(it)).unwrap_or_default());
+            let logs = logs.join("\n");
+            panic!("records from {from} on are not all acknowledged: {message}{status:?}\n{logs}");
         }
     }
 
