@@ -125,7 +125,9 @@ pub fn run_until(scenario: Scenario, last_check: Option<&'static str>) -> Outcom
     }
     restore_limits();
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
-        if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
+        // A disk that takes 100 ms for each operation can go too long without a finished write.
+        let is_slowed = sim.scenario.has(Feature::SickNodes) && line.contains("ailment=Hung");
+        if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() && !is_slowed {
             sim.violate(ERROR_LOGGED, line.clone());
         } else if line.contains("the metadata was replaced by a snapshot") {
             sim.tally.hit("event: snapshot on a running node");
