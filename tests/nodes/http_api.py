@@ -57,9 +57,12 @@ def values(page: dict) -> list[str]:
 def check_examples(node: Node) -> None:
     lines = re.findall(r"(?m)^curl .*", MANUAL.read_text().replace("\\\n", ""))
     # A new example fails here, until it has an assertion below.
-    overview, groups, newest, search, post = lines
+    overview, groups, clients, traffic, newest, search, post = lines
     node.run("topic create orders --partitions 1")
-    node.run("produce orders", "\n".join([*ORDERS, *"abcde"]))
+    producer = Producer({"bootstrap.servers": node.servers, "client.id": "checkout"})
+    for value in [*ORDERS, *"abcde"]:
+        producer.produce("orders", value)
+    assert producer.flush(TIMEOUT_S) == 0
     node.run("group reset-offsets ahead --topic orders --to-latest --execute")
     node.run("group reset-offsets behind --topic orders --to-earliest --execute")
 
@@ -70,6 +73,15 @@ def check_examples(node: Node) -> None:
     assert node.curl(overview)["groups"] == 2
     route, response = re.search(r"(?s)`GET (\S+)`:\s+```json(.*?)```", MANUAL.read_text()).groups()
     assert node.curl(f"curl localhost:9592/api/v1/{route}") == json.loads(response)
+
+    def produced() -> list[tuple[str, list[str]]]:
+        return [(it["client_id"], it["produces"]) for it in node.curl(clients)["rows"]]
+
+    def shares() -> list[tuple[int, float | None]]:
+        return [(it["partition"], it["share"]) for it in node.curl(traffic)["partitions"]]
+
+    node.until("the client is listed", lambda: produced() == [("checkout", ["orders"])], produced)
+    node.until("the partition has all traffic", lambda: shares() == [(0, 1)], shares)
     assert values(node.curl(newest)) == list("abcde")
     assert values(node.curl(search)) == ORDERS[:1]
     assert node.curl(post) == {"records": [{"partition": 0, "offset": "7"}]}
