@@ -354,7 +354,15 @@ impl Transactions {
                 self.usage += entry.bytes(&id);
                 self.drive(&id, now, out);
             }
-            Err(_) => self.set_timer(&id, Some(now.ticks + RETRY_WAIT)),
+            Err(error) => {
+                // InitProducerId waits here for the abort that it began. Processed again, it would
+                // repeat a write that can fail at once, and the shard's turn would never end.
+                let waiting = &mut entry.waiting;
+                let init = waiting.pop_front_if(|(_, it)| matches!(it, TxnRequest::Begin(_)));
+                out.answers
+                    .extend(init.map(|(caller, it)| (caller, it.refused(error))));
+                self.set_timer(&id, Some(now.ticks + RETRY_WAIT));
+            }
         }
         self.process_waiting(&id, now, out);
     }

@@ -468,6 +468,27 @@ fn a_failed_decision_write_leaves_the_transaction_ongoing() {
     assert_eq!(world.end(producer, false), Ok(producer));
 }
 
+#[test]
+fn a_failed_abort_fails_the_new_producer_and_is_not_repeated_at_once() {
+    let mut world = World::start();
+    let producer = world.init(None).expect("it is new");
+    world.add(producer, &[0]);
+
+    let init = world.send(init_request(None, 99));
+    let write = world.out.writes.pop().expect("the abort");
+    let failed = Err(TxnError::NotAvailable);
+    (world.transactions).written(write.id, failed, world.now, &mut world.out);
+    world.take();
+
+    assert_eq!(world.out.writes, []);
+    let failed = TxnResponse::Begun(Err(TxnError::NotAvailable));
+    assert_eq!(world.response(init), Some(&failed));
+    assert_eq!(world.state(), State::Ongoing);
+    world.send(init_request(None, 99));
+    world.flush();
+    assert_eq!(world.state(), State::PrepareAbort);
+}
+
 /// Without a response, the client would wait for its timeout and delay a node's shutdown.
 #[test]
 fn an_end_txn_in_flight_gets_a_response_when_the_coordinator_moves() {
