@@ -209,9 +209,15 @@ impl ClientRow {
             counts[Count::SingleUses] = 1;
             // The age includes the client's bootstrap, which is a few more round trips. Anything
             // longer is its clock's offset.
-            let took = acked.since(opened);
-            let is_plausible = age.0 <= 5 * took.0 + Span::millis(250).0;
-            let took = if is_plausible { took.max(age) } else { took };
+            let (took, margin) = (acked.since(opened), Span::millis(250).0);
+            let is_plausible = age.0 <= 5 * took.0 + margin;
+            // A Java producer connects when it is created, and may then wait for its record.
+            let was_idle = took.0 > age.0 + margin;
+            let took = match (was_idle, is_plausible) {
+                (true, _) => age,
+                (false, true) => took.max(age),
+                (false, false) => took,
+            };
             counts[Count::SingleUseMicros] = took.0 / 1_000;
             self.is_listed = true;
         }
