@@ -192,7 +192,7 @@ def check_large_batch(pipeline: Pipeline) -> None:
 
 
 def check_ingest_topic(node: ConsoleNode) -> None:
-    node.run(*blocks("shell")[3].split()[1:])
+    node.run(*blocks("shell")[4].split()[1:])
 
     node.run("produce", "ingest", "--partition", 999, stdin="x" * 15_000_000)
 

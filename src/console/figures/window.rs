@@ -70,7 +70,8 @@ impl<const N: usize> Window<N> {
         now.since(self.added_at) > MINUTE
     }
 
-    /// Returns whether the row of one of so many `subjects` is renewed in this second.
+    /// Returns whether this row is renewed now: every second with up to `RENEWED_ROWS_MAX` (32)
+    /// `subjects`, and every `RENEWAL_SECONDS` (5) with more.
     pub fn is_due(&self, subjects: usize, now: Ticks) -> bool {
         let second = now.since(self.start).0 / Span::seconds(1).0;
         subjects <= RENEWED_ROWS_MAX || second.is_multiple_of(RENEWAL_SECONDS)
