@@ -129,7 +129,7 @@ impl Evidence<'_> {
         if is_planted("any queue is a sickness") {
             return Some(SlowCause::Network);
         }
-        let is_heavy = reported.write_rate >= HEAVY_RATE;
+        let is_heavy = reported.write_rate >= HEAVY_RATE || self.is_busiest_in_overload();
         let is_loaded = is_heavy || late_ms.max(reported.late_ms) < LATE_MS + self.copying_ms();
         let is_paused = reported.paused_ms >= NOISE_MS;
         let is_disk_slow = reported.disk_delay >= DISK_DELAY_MIN;
@@ -147,9 +147,23 @@ impl Evidence<'_> {
     }
 
     fn stands_out(&self, time: fn(&LatencyReport) -> u64) -> bool {
+        (self.compared()).all(|it| time(self.reported) / FACTOR >= time(it))
+    }
+
+    /// Returns the recent reports of the other nodes, except those that are slow themselves.
+    fn compared(&self) -> impl Iterator<Item = &LatencyReport> {
         let is_compared = |other: NodeId| other != self.node && !self.metadata.is_slow(other);
-        let mut compared = self.recent.iter().filter(|it| is_compared(it.1));
-        compared.all(|it| time(self.reported) / FACTOR >= time(&it.2))
+        let compared = self.recent.iter().filter(move |it| is_compared(it.1));
+        compared.map(|it| &it.2)
+    }
+
+    /// Returns whether other disks have queues too, and this one has written clearly more than
+    /// each. The only node of a rack has every partition, so its queue is then far the longest.
+    fn is_busiest_in_overload(&self) -> bool {
+        let own = self.recent.iter().filter(|it| it.1 == self.node);
+        let highest = own.map(|it| it.2.write_rate).max().unwrap_or(0);
+        self.compared().any(|it| it.disk_delay >= DISK_DELAY_MIN)
+            && (self.compared()).all(|it| it.write_rate < highest - highest / 8)
     }
 
     /// Returns for how long the node was catching up.

@@ -151,6 +151,34 @@ fn the_queue_at_the_slowest_of_overloaded_nodes_names_nobody() {
 }
 
 #[test]
+fn more_load_excuses_a_slow_disk_only_if_the_other_disks_have_queues_too() {
+    fn disks(observer: NodeId, local: &mut LocalSample, others_ms: u64, own_bytes: u64, ms: u64) {
+        let (write_ms, bytes) = match observer {
+            SICK => (200, own_bytes),
+            _ => (others_ms, 1_000),
+        };
+        (local.write, local.written_bytes) = (Span::millis(write_ms), bytes * ms);
+    }
+    let overloaded: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        disks(observer, local, 30, 1_600, ms);
+    };
+    let alone: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        disks(observer, local, 1, 1_600, ms);
+    };
+    let equally_loaded: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        disks(observer, local, 30, 1_000, ms);
+    };
+
+    assert_eq!(
+        [overloaded, alone, equally_loaded].map(cause_of),
+        [None, Some(SlowCause::Disk), Some(SlowCause::Disk)]
+    );
+}
+
+#[test]
 fn one_long_pause_names_nobody_and_a_second_one_does() {
     fn pause(peers: &mut [PeerSample], silence_ms: u64) {
         let silence = Span::millis(if silence_ms < 2_500 { silence_ms } else { 0 });

@@ -19,6 +19,7 @@ const RECORD_BYTES: usize = 4_000;
 /// The bytes a second of one producer.
 const RATE: u64 = RECORD_BYTES as u64 * 100;
 const RACKS: [&str; 3] = ["a", "b", "c"];
+const SORT_SOON: &[(&str, &str)] = &[("journal.sort.delay.ms", "1000")];
 
 /// A drawn cluster, before any fault.
 struct Run {
@@ -44,6 +45,15 @@ impl Run {
             pick(&mut random, &[1, 1, 2, 3]),
         );
         let distance = Span::millis(pick(&mut random, &[0, 0, 1, 20]));
+        Self::start(seed, random, (nodes, shards, distance), configs)
+    }
+
+    fn start(
+        seed: u64,
+        mut random: Random,
+        (nodes, shards, distance): (usize, u16, Span),
+        configs: &[(&'static str, &str)],
+    ) -> Self {
         let mut cluster = Cluster::down_of(seed, &vec![shards; nodes]);
         (cluster.broker_configs).extend(configs.iter().map(|it| (it.0, it.1.to_owned())));
         for node in (0..nodes).filter(|_| distance > Span(0)) {
@@ -201,7 +211,7 @@ fn one_sick_node(seed: u64, configs: &[(&'static str, &str)]) {
 }
 
 fn no_sick_node(seed: u64) {
-    let mut run = Run::draw(seed, &[("journal.sort.delay.ms", "1000")]);
+    let mut run = Run::draw(seed, SORT_SOON);
     let (nodes, activity) = (run.load.cluster.nodes, run.random.below(7));
     println!("activity {activity}");
     match activity {
@@ -256,6 +266,23 @@ fn commit_latency_recovers_in_the_hardest_known_runs() {
 #[test]
 fn a_node_that_sorts_before_the_others_is_not_named() {
     no_sick_node(81_134);
+}
+
+/// Of five nodes in three racks, one has every partition. Few other seeds draw that with overload.
+#[test]
+fn the_only_node_of_a_rack_is_not_named_when_all_disks_are_saturated() {
+    no_sick_node(910_289);
+    check_seeds(2, |seed| {
+        let mut random = Random::with_seed(seed);
+        let shards = pick(&mut random, &[1, 2, 3]);
+        let distance = Span::millis(pick(&mut random, &[1, 20]));
+        let mut run = Run::start(seed, random, (5, shards, distance), SORT_SOON);
+
+        run.overload(|run, rate| run.set_disks(Span::micros(300), rate));
+        run.load.run_for(Span::seconds(11));
+
+        assert!(run.load.named.is_empty(), "named: {:?}", run.load.named);
+    });
 }
 
 #[test]
