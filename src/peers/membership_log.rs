@@ -69,6 +69,15 @@ impl LeaderChanges {
         }
         moved
     }
+
+    /// Returns the counts after a colon, or nothing if both are 0. A node that stops cleanly hands
+    /// over in changes of their own, so zeros would read as if it had kept its partitions.
+    pub fn if_any(self) -> String {
+        match self == Self::default() {
+            true => String::new(),
+            false => format!(": {self}"),
+        }
+    }
 }
 
 impl std::fmt::Display for LeaderChanges {

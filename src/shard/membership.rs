@@ -310,14 +310,14 @@ fn log_event(
     let (number, moved) = (node.0, LeaderChanges::of(metadata, change));
     match event {
         MembershipEvent::Fenced if metadata.is_leaving(node) => {
-            thalweg_base::info!("node {number} has stopped: {moved}");
+            thalweg_base::info!("node {number} has stopped{}", moved.if_any());
         }
         MembershipEvent::Fenced => {
             let why = fence_reason(contact, change, now);
             thalweg_base::warn!("node {number} is gone: {why}; {moved}");
         }
         MembershipEvent::ShuttingDown => {
-            thalweg_base::info!("node {number} is about to stop: {moved}")
+            thalweg_base::info!("node {number} is about to stop{}", moved.if_any())
         }
         MembershipEvent::Rejoined => {
             let before = metadata.member(node).map_or(&[][..], |it| &it.journals);

@@ -26,8 +26,8 @@ pub struct SlowNodes {
     /// The last reports of the other shards.
     shards: BTreeMap<ShardId, LatencyReport>,
     detector: SlowNodeDetector,
-    /// When this node last knew a controller, and whether its loss is logged.
-    controller_seen: Option<(Ticks, bool)>,
+    /// The last controller that this node knew, until when, and whether its loss is logged.
+    controller_seen: Option<(NodeId, Ticks, bool)>,
     has_closed_producers: bool,
 }
 
@@ -134,7 +134,7 @@ impl Shard {
         }
     }
 
-    /// Logs when this node has lost the controller, and when it has one again. Runs on shard 0.
+    /// Logs when this node has lost the controller, and when it has another. Runs on shard 0.
     pub(crate) fn log_controller(&mut self) {
         let (Some(cluster), now) = (&mut self.cluster, self.turn.now.ticks) else {
             return;
@@ -142,13 +142,21 @@ impl Shard {
         let seen = &mut cluster.slow_nodes.controller_seen;
         match (self.metadata.quorum.leader, *seen) {
             (Some(leader), before) => {
-                if before.is_some_and(|(_, is_logged)| is_logged) {
-                    thalweg_base::info!("there is a controller again: node {}", leader.0);
+                match before {
+                    Some((_, _, true)) => {
+                        thalweg_base::info!("there is a controller again: node {}", leader.0)
+                    }
+                    Some((last, ..)) if last != leader => thalweg_base::info!(
+                        "the controller has changed from node {} to node {}",
+                        last.0,
+                        leader.0
+                    ),
+                    _ => {}
                 }
-                *seen = Some((now, false));
+                *seen = Some((leader, now, false));
             }
-            (None, Some((at, false))) if now.since(at) >= NO_CONTROLLER_MAX => {
-                *seen = Some((at, true));
+            (None, Some((last, at, false))) if now.since(at) >= NO_CONTROLLER_MAX => {
+                *seen = Some((last, at, true));
                 thalweg_base::warn!(
                     "there is no controller: until one is elected, the metadata cannot change and \
                      no partition gets another leader"

@@ -269,6 +269,25 @@ fn a_slow_node_an_isr_shrink_and_the_loss_of_the_controller_are_logged_once() {
     assert_eq!(count(&of_loss, "there is no controller"), 1, "{of_loss:?}");
 }
 
+#[test]
+fn a_change_of_the_controller_is_logged_by_each_node() {
+    let mut load = busy(11, 1, 0, true);
+
+    let lines = logged(|| {
+        load.cluster.stop(0);
+        load.run_for(Span::seconds(3));
+    });
+
+    let count = |text| lines.iter().filter(|it| it.contains(text)).count();
+    let changes = count("the controller has changed from node 0");
+    assert!((2..=3).contains(&changes), "{lines:?}");
+    assert_eq!(
+        count("another leader now: 0, without one: 0"),
+        0,
+        "{lines:?}"
+    );
+}
+
 /// Returns in how many of some runs a controller that loses packets fences a healthy node.
 fn runs_that_fence_a_healthy_node() -> usize {
     let fences = |seed: &u64| {
