@@ -133,9 +133,11 @@ fn flush_per_record(client: &ClientSum) -> Option<Finding> {
     let excess = recent[Count::DependentProduces] as f64 / compared - 0.5;
     let depends = excess >= (2.0 / compared.sqrt()).max(0.06);
     (seconds >= SECONDS_MIN && waits && is_serial && depends).then(|| {
-        // The response's way back takes about as long as the way here, if the rate leaves time.
+        // The rest of a round is the response's way back and the application's own work, which the
+        // broker cannot tell apart. Half of it counts, up to the time of the way here.
         let way = age.unwrap_or(0.0);
-        let delay = (1.0 / per_second).clamp(ack + way, ack + 2.0 * way);
+        let rest = 1.0 / per_second - ack - way;
+        let delay = ack + way + (rest / 2.0).clamp(0.0, way);
         let message = format!(
             "The producer waits {} for each record before it sends the next, which limits it to \
              {per_second:.0} a second: do not call flush() or get() after each record.",

@@ -145,6 +145,22 @@ fn connections_that_close_before_their_first_report_still_count() {
 }
 
 #[test]
+fn the_time_of_a_single_use_leaves_out_the_wait_for_its_record() {
+    // The connection's idle time and the record's age, and the record's delay, in ms.
+    for (idle_ms, age_ms, expected_ms) in [(2_000, 40, 40), (100, 0, 100), (50, 60_000, 50)] {
+        let (mut broker, mut observer) = start(1, 1);
+        let socket = broker.connect();
+        broker.advance(Span::millis(idle_ms));
+        let batch = BatchBuilder::new().value(broker.world.clocks().wall.0 - age_ms, b"a");
+        broker.call(socket, &produce_of("t", 0, -1, batch.build()), 9);
+        broker.world.reset(socket);
+
+        let counts = total(&mut broker, &mut observer);
+        assert_mean(counts[Count::SingleUseMicros], 1, expected_ms);
+    }
+}
+
+#[test]
 fn samples_estimate_the_requests_and_how_many_of_them_are_serial() {
     for (in_flight, serial) in [(1, 1_000), (5, 200)] {
         let (mut broker, mut observer) = start(1, 1);
