@@ -80,6 +80,11 @@ step_results_page() {
         grep -q '| p99 us of the worst interval | [0-9]' "$out/README.md" &&
         grep -q '| % deleted by retention | [0-9]' "$out/README.md" &&
         grep -Eq 'of that durability \| [0-9]|not shown as floors' "$out/README.md" || return 1
+    echo 'rows that start their own brokers'
+    "$TARGET/tests/loadgen" results --presets pipeline-3-nodes,pipeline-slow-node --seconds 2 \
+        --against thalweg-relaxed --out "$out" "${common[@]}" &&
+        grep -q '^| pipeline-3-nodes | end-to-end p99 us | [0-9]' "$out/README.md" &&
+        [ "$(grep -c 'one node was stopped for 90 ms' "$out/README.md")" = 1 ] || return 1
     echo "Apache's Java client, with two drivers"
     "$TARGET/tests/loadgen" versus --preset java-50k --rate 1k --seconds 2 --warm-up 1 \
         --against thalweg-threads --new-directories --summary "$out/java.txt" "${common[@]}" &&

@@ -22,6 +22,12 @@ pub struct DutyCycle {
 }
 
 impl DutyCycle {
+    /// The slow node of the published results.
+    pub const PUBLISHED: Self = Self {
+        stopped_ms: 90,
+        period_ms: 110,
+    };
+
     /// Parses `STOPPED/PERIOD`, such as `90/110`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let milliseconds = |it: &str| it.strip_suffix("ms").unwrap_or(it).parse().ok();

@@ -60,11 +60,14 @@ enum Participants {
 }
 
 /// The presets and their participants. Partition and core scaling are run separately.
-const SCHEDULE: [(&str, Participants); 33] = [
+const SCHEDULE: [(&str, Participants); 36] = [
     ("pipeline", Participants::All),
     ("pipeline-5k", Participants::All),
     ("pipeline-200k", Participants::All),
     ("pipeline-java", Participants::All),
+    ("pipeline-3-nodes", Participants::Defaults),
+    ("pipeline-slow-node", Participants::Defaults),
+    ("pipeline-cloud", Participants::All),
     (REPLAY, Participants::Defaults),
     (PICTURED, Participants::All),
     ("steady-1m", Participants::All),
@@ -99,7 +102,7 @@ const SCHEDULE: [(&str, Participants); 33] = [
 /// The preset of the chart of latency over time.
 const PICTURED: &str = "steady-2m";
 /// The name in `--presets` for the rows of the README's table. Its other defaults keep the command
-/// within an hour, even if every warm-up reaches its limit.
+/// near an hour.
 const HEADLINE: &str = "headline";
 const BACKLOG: &str = "backlog";
 const DRIFT: &str = "drift";
@@ -108,6 +111,13 @@ const CORES: &str = "cores";
 const SCALING: &str = "partitions-scaling";
 /// Base name of the latency sweep's results.
 const SWEEP: &str = "latency-sweep";
+
+/// A row of `SCHEDULE`, with the flags that start its own brokers.
+type DeployedRow = (&'static str, Participants, BrokerArguments);
+
+fn has_own_brokers(name: &str) -> bool {
+    Preset::named(name).is_ok_and(|it| it.deployment().is_some())
+}
 
 /// Returns true if the table shows latency instead of throughput: for a fixed rate or a single
 /// request in flight. With consumers running too, their throughput is what matters.
@@ -200,6 +210,7 @@ impl ResultsArguments {
         let begun = Instant::now();
         // Determine the commit before any output makes the tree dirty.
         eprint!("{}", origin());
+        let named = self.presets.clone();
         self.expand_headline();
         self.check()?;
         self.settings.check_durability()?;
@@ -212,24 +223,21 @@ impl ResultsArguments {
         self.field.new_directories = true;
         let seconds = self.settings(PICTURED)?.seconds.unwrap_or(SECONDS);
         (self.field.floor_seconds).get_or_insert(seconds.min(FLOOR_SECONDS));
+        let deployed = self.deployed_rows(&named)?;
         let mut targets = self.field.start_some(|it| self.takes_part(it))?;
         catch_signals()?;
         targets.sort_by_key(|it| !Participants::Defaults.has(&it.name));
         let mut failures = 0;
         for (name, participants) in SCHEDULE {
-            if self.presets.is_empty() || self.presets.iter().any(|it| it == name) {
+            if self.is_selected(name) && !has_own_brokers(name) {
                 failures += self.run_preset(name, participants, &mut targets)?;
-                // An interrupted command then loses only the row that it was measuring.
-                if let Err(error) = self.write_page() {
-                    eprintln!("loadgen: {error}");
-                }
             }
         }
-        if self.presets.is_empty() || self.presets.iter().any(|it| it == SCALING) {
+        if self.is_selected(SCALING) {
             failures += self.scaling(&mut targets)?;
         }
         // Write the page even if the extra benchmarks fail.
-        let extras = self.extras(targets);
+        let extras = self.extras(targets, deployed);
         print(&self.write_page()?);
         eprintln!("{:.0} s in all", begun.elapsed().as_secs_f64());
         match failures + extras? {
@@ -247,11 +255,33 @@ impl ResultsArguments {
         }
     }
 
+    fn is_selected(&self, name: &str) -> bool {
+        self.presets.is_empty() || self.presets.iter().any(|it| it == name)
+    }
+
+    /// Returns the selected rows that start their own brokers. One that cannot run here, for
+    /// example without root, is an error only if it was `named`.
+    fn deployed_rows(&self, named: &[String]) -> Result<Vec<DeployedRow>, String> {
+        let mut rows = Vec::new();
+        for (name, participants) in SCHEDULE.into_iter().filter(|it| self.is_selected(it.0)) {
+            let Some(deployment) = Preset::named(name)?.deployment() else {
+                continue;
+            };
+            let mut field = self.field.clone();
+            match field.deploy(deployment).and_then(|()| field.check()) {
+                Ok(()) => rows.push((name, participants, field)),
+                Err(why) if named.iter().any(|it| it == name) => return Err(why),
+                Err(why) => eprintln!("loadgen: {name} is not measured again: {why}"),
+            }
+        }
+        Ok(rows)
+    }
+
     /// Returns false if no selected preset runs `broker`, which then need not be started.
     fn takes_part(&self, broker: &str) -> bool {
         let runs_it = |name: &String| {
             let row = SCHEDULE.iter().find(|it| it.0 == name);
-            row.is_none_or(|it| it.1.has(broker))
+            row.is_none_or(|it| it.1.has(broker) && !has_own_brokers(name))
         };
         self.presets.is_empty() || self.presets.iter().any(runs_it)
     }
@@ -279,8 +309,9 @@ impl ResultsArguments {
         }
     }
 
-    /// Runs the benchmarks outside `SCHEDULE`, and returns the number of failed runs.
-    fn extras(&self, mut targets: Vec<Target>) -> Result<usize, String> {
+    /// Runs the benchmarks outside `SCHEDULE`, and then the rows with their own brokers. Returns
+    /// the number of failed runs.
+    fn extras(&self, mut targets: Vec<Target>, rows: Vec<DeployedRow>) -> Result<usize, String> {
         let mut failures = 0;
         if self.wants_extra(SWEEP)? {
             failures += self.sweep(&mut targets)?;
@@ -289,6 +320,10 @@ impl ResultsArguments {
             self.apache_tools(&mut targets)?;
         }
         drop(targets);
+        for (name, participants, field) in rows {
+            let mut targets = field.start_some(|it| participants.has(it))?;
+            failures += self.run_preset(name, participants, &mut targets)?;
+        }
         if self.wants_extra(CORES)? {
             failures += self.cores()?;
         }
@@ -391,6 +426,10 @@ impl ResultsArguments {
         machine.bare_servers = bare_servers;
         let comparison = Comparison::of(&runs.reports, machine.clone());
         self.write_preset(preset, &runs.session(Some(&machine)), &comparison)?;
+        // An interrupted command then loses only the row that it was measuring.
+        if let Err(error) = self.write_page() {
+            eprintln!("loadgen: {error}");
+        }
         Ok(runs.failures.len() + runs.invalid())
     }
 

@@ -11,8 +11,8 @@ use crate::base::security::CommandConfig;
 use crate::base::text::grouped;
 use crate::brokers::Thalweg;
 use crate::experiment::measure::run_preset;
-use crate::workload::presets::PRESETS;
 use crate::workload::presets::is_java_preset;
+use crate::workload::presets::{PRESETS, Preset};
 
 #[derive(Args)]
 pub struct SmokeArguments {
@@ -58,8 +58,9 @@ impl SmokeArguments {
         let address = running.ok_or("name a broker or a data directory")?;
         let mut failed = 0;
         let mut shown = None;
-        // This command needs no JVM.
-        let presets = || PRESETS.iter().filter(|it| !is_java_preset(it.name));
+        // This command needs no JVM, and has one broker.
+        let is_run = |it: &&Preset| !is_java_preset(it.name) && it.deployment().is_none();
+        let presets = || PRESETS.iter().filter(is_run);
         for preset in presets() {
             match run_preset(preset, address, &connector, true) {
                 Ok(report) if report.is_valid() => {

@@ -49,6 +49,9 @@ pub struct VersusArguments {
 impl VersusArguments {
     pub fn run(mut self) -> Result<(), Failure> {
         let preset = self.preset.as_deref().map(Preset::named).transpose()?;
+        if let Some(deployment) = preset.and_then(Preset::deployment) {
+            self.setup.field.deploy(deployment)?;
+        }
         let settings = preset.map(|it| it.settings(self.smoke));
         let settings = self.setup.merged(settings.unwrap_or_default())?;
         let file_name = self.setup.workload_name().unwrap_or_default();

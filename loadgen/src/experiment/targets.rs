@@ -20,10 +20,12 @@ use crate::brokers::identity::Identity;
 use crate::brokers::kills::KillPlan;
 use crate::brokers::settle::settle;
 use crate::brokers::spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
+use crate::brokers::throttle::DutyCycle;
 use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg, Volume};
 use crate::limits::{BareServer, Baseline, Floor, Measured};
 use crate::report::Report;
 use crate::run::java::parse_program;
+use crate::workload::presets::Deployment;
 use crate::workload::settings::Settings;
 use crate::workload::topic::fresh_topic;
 
@@ -31,7 +33,7 @@ use crate::workload::topic::fresh_topic;
 const REPLICAS: u16 = 3;
 
 /// The flags that select and configure the brokers to compare.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct BrokerArguments {
     /// The brokers to compare with. Started by loadgen: `kafka`, with its defaults, which
     /// acknowledges from the page cache; `kafka-flushed`, with flush.messages=1, which acknowledges
@@ -115,9 +117,9 @@ pub struct BrokerArguments {
     /// Kafka's version, fetched by Maven if it is not there
     #[arg(long, default_value = KAFKA_VERSION)]
     kafka_version: String,
-    /// Kafka's heap
-    #[arg(long, default_value = "2g")]
-    heap: String,
+    /// Kafka's heap [default: 2g]
+    #[arg(long)]
+    heap: Option<String>,
     /// Thalweg's cache, such as 1GiB; its own default if not given, which a cluster's nodes share
     #[arg(long)]
     cache_bytes: Option<String>,
@@ -156,6 +158,31 @@ impl BrokerArguments {
             Some(twice) => Err(format!("two brokers are called {}", twice.name())),
             None => Ok(all),
         }
+    }
+
+    /// Completes the flags for a preset that needs its brokers to run in a particular way.
+    pub fn deploy(&mut self, deployment: Deployment) -> Result<(), String> {
+        let is_running = |it: &BrokerSpec| matches!(it, BrokerSpec::Running(_));
+        if let Some(running) = self.specs()?.into_iter().find(is_running) {
+            let name = running.name();
+            return Err(format!(
+                "this preset starts its brokers, so {name} cannot take part"
+            ));
+        }
+        self.new_directories = true;
+        if deployment == Deployment::CloudVolume {
+            self.cloud_volume = true;
+            return Ok(());
+        }
+        if deployment == Deployment::SlowNode {
+            (self.kills.throttle_node).get_or_insert(DutyCycle::PUBLISHED);
+        }
+        self.nodes = self.nodes.max(REPLICAS);
+        // Six brokers share the memory, and this load would need hours to fill a segment.
+        self.heap.get_or_insert_with(|| "768m".to_owned());
+        self.cache_bytes.get_or_insert_with(|| "256MiB".to_owned());
+        self.thalweg_warm_up.get_or_insert(0.0);
+        Ok(())
     }
 
     /// Sets the default replication factor for clusters that loadgen starts.
@@ -430,7 +457,7 @@ impl BrokerArguments {
                 port: None,
                 flush,
                 version: self.kafka_version.clone(),
-                heap: self.heap.clone(),
+                heap: self.heap.as_deref().unwrap_or("2g").to_owned(),
                 node_id: 1,
                 settings: KAFKA_SETTINGS.map(str::to_string).to_vec(),
                 membership,

@@ -3,8 +3,8 @@
 mod shapes;
 
 use shapes::{
-    connections, fetch, open_loop, over_partitions, pipeline, shrink, steady, two_million,
-    unbatched,
+    connections, fetch, open_loop, over_partitions, pipeline, replicated_pipeline, shrink, steady,
+    two_million, unbatched,
 };
 use thalweg_load::{Keys, ZIPF_SKEW};
 
@@ -31,6 +31,17 @@ pub enum Full {
     Run(fn() -> Settings),
     /// A load that compares a one-core and a two-core broker, both started by loadgen.
     Cores(fn() -> Settings),
+    /// A load on brokers that loadgen starts in a particular way.
+    On(Deployment, fn() -> Settings),
+}
+
+/// How the brokers of a preset run, if not as single nodes on the machine's own disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Deployment {
+    ThreeNodes,
+    /// Three nodes, of which one is throttled.
+    SlowNode,
+    CloudVolume,
 }
 
 /// Returns true if Apache's Java client runs the preset of this name.
@@ -47,15 +58,22 @@ impl Preset {
     }
 
     pub fn settings(&self, smoke: bool) -> Settings {
-        let (Full::Run(full) | Full::Cores(full)) = self.full;
+        let (Full::Run(full) | Full::Cores(full) | Full::On(_, full)) = self.full;
         if smoke { shrink(full()) } else { full() }
     }
 
     /// Returns the core counts to compare, which is empty for most presets.
     pub fn cores(&self) -> &'static [usize] {
         match self.full {
-            Full::Run(_) => &[],
+            Full::Run(_) | Full::On(..) => &[],
             Full::Cores(_) => &[2, 1],
+        }
+    }
+
+    pub fn deployment(&self) -> Option<Deployment> {
+        match self.full {
+            Full::On(deployment, _) => Some(deployment),
+            Full::Run(_) | Full::Cores(_) => None,
         }
     }
 
@@ -65,6 +83,11 @@ impl Preset {
             [] if is_java_preset(self.name) => Err(format!(
                 "{}: only a comparison starts the Java client: run `loadgen versus \
                  --preset {0} --data-dir DIR`",
+                self.name
+            )),
+            [] if self.deployment().is_some() => Err(format!(
+                "{}: needs brokers that loadgen starts: run `loadgen versus --preset {0} \
+                 --data-dir DIR`",
                 self.name
             )),
             [] => Ok(self.settings(smoke)),
@@ -104,6 +127,24 @@ pub const PRESETS: &[Preset] = &[
             warm_up: Some(5.0),
             ..pipeline(50_000)
         }),
+    },
+    Preset {
+        name: "pipeline-3-nodes",
+        scenario: 16,
+        about: "pipeline on three nodes, with three replicas: 12 partitions, 100 records/s",
+        full: Full::On(Deployment::ThreeNodes, replicated_pipeline),
+    },
+    Preset {
+        name: "pipeline-slow-node",
+        scenario: 16,
+        about: "pipeline-3-nodes with one throttled node",
+        full: Full::On(Deployment::SlowNode, replicated_pipeline),
+    },
+    Preset {
+        name: "pipeline-cloud",
+        scenario: 16,
+        about: "pipeline on a disk with the quota of a cloud volume; needs root",
+        full: Full::On(Deployment::CloudVolume, || pipeline(50_000)),
     },
     Preset {
         name: REPLAY,

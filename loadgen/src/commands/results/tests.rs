@@ -37,9 +37,10 @@ fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
     let readers = ["fetch-1", "fetch-3", "backlog"];
     let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
     let pipelines = ["pipeline", "pipeline-5k", "pipeline-200k", "pipeline-java"];
+    let deployed = ["pipeline-3-nodes", "pipeline-slow-node", "pipeline-cloud"];
     assert_eq!(
         without,
-        [&pipelines[..], &[REPLAY], &readers, &large].concat()
+        [&pipelines[..], &deployed, &[REPLAY], &readers, &large].concat()
     );
 }
 
@@ -67,6 +68,21 @@ fn a_broker_that_runs_no_selected_preset_is_not_started() {
         [true, true, true, false]
     );
     assert_eq!(started("--presets latency-sweep"), [true; 4]);
+    assert_eq!(started("--presets pipeline-slow-node"), [false; 4]);
+}
+
+#[test]
+fn a_row_that_cannot_start_its_brokers_is_left_out_unless_it_is_named() {
+    let named = ["pipeline-slow-node".to_owned()];
+    let rows = |flags, named| {
+        let results = parsed(&format!("--presets pipeline,pipeline-slow-node {flags}"));
+        let rows = results.deployed_rows(named)?;
+        Ok::<_, String>(Vec::from_iter(rows.iter().map(|it| it.0)))
+    };
+
+    assert_eq!(rows("--data-dir d", &named).unwrap(), named);
+    assert_eq!(rows("--self 127.0.0.1:1", &[]), Ok(Vec::new()));
+    assert!(rows("--self 127.0.0.1:1", &named).is_err_and(|it| it.contains("cannot take part")));
 }
 
 #[test]
@@ -103,7 +119,7 @@ fn the_headline_is_the_readmes_rows_in_three_rounds_of_half_a_minute() {
 
     assert_eq!(results.check(), Ok(()));
     assert!(results.presets.iter().any(|it| it == "pipeline"));
-    assert!(results.presets.len() <= 6);
+    assert!(results.presets.len() <= 9);
     assert_eq!(results.repeats, 3);
     assert_eq!(results.settings("pipeline").unwrap().seconds, Some(30.0));
     assert_eq!(results.field.specs().unwrap().len(), 2);

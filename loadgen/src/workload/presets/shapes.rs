@@ -48,6 +48,16 @@ pub fn pipeline(rate: u64) -> Settings {
     }
 }
 
+/// Returns a pipeline for three local nodes. Its rate is low, because three JVMs need most of two
+/// cores at a few hundred requests a second.
+pub fn replicated_pipeline() -> Settings {
+    Settings {
+        partitions: Some(12),
+        replicas: Some(3),
+        ..pipeline(100)
+    }
+}
+
 /// Returns the load of Kreps's 2014 benchmark: 100-byte records, six partitions, 64 KiB batches.
 pub fn two_million() -> Settings {
     Settings {
