@@ -16,7 +16,7 @@ const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 29] = [
+const PAGES: [&str; 28] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/testing.md",
@@ -27,7 +27,6 @@ const PAGES: [&str; 29] = [
     "src/docs/cluster.md",
     MIRROR_PAGE,
     "src/docs/recovery.md",
-    "src/docs/set-aside.md",
     "src/docs/tiered-storage.md",
     "src/docs/security.md",
     "src/docs/operations.md",
