@@ -1,5 +1,9 @@
 //! The leader's decisions about a set: when its high watermark advances, and when the controller is
 //! asked to expand or shrink its ISR.
+//!
+//! A node that shuts down does not wait for a slow follower: half a second after another follower
+//! has all records, it removes the slow one from the ISR. It waits up to 8 s for a first complete
+//! follower, but only a second without a controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 

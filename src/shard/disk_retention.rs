@@ -5,6 +5,10 @@
 //! Producers can fill the rest of a small disk between two ticks, so this has a faster timer. It
 //! runs only while the key is set, a follower needs space, or a topic is tiered: its moves must not
 //! wait for a tick either when space is low.
+//!
+//! A leader that starts with the mark for the first time waits for the minimum age before it
+//! deletes. Producers that fill the disk before a deletion wait for it, for as long as for dead
+//! bytes.
 
 use bytes::Bytes;
 

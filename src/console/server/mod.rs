@@ -4,6 +4,10 @@
 //! request passes `guards`, then the `gate` finds its user, and `routes` answers it from memory or
 //! hands it to the `Backend` on one of the `workers`.
 //!
+//! A new connection beyond the limit closes the longest idle one. Six requests for records and six
+//! others go to the brokers at a time, and two searches or exports. Lists and health checks wait
+//! for none of them.
+//!
 //! Start reading at `routes::Console::respond`.
 
 mod listener;

@@ -4,6 +4,11 @@
 //! write and half of the disk is free, a file is reclaimed only if that halves its size. As the
 //! disk fills, the limit on dead bytes falls to 1/16 of the retained payload. After 10 s with
 //! almost no writes, the limit is at most 1/8, because there are no produce requests to slow down.
+//!
+//! The deadest segment goes first, and extra checkpoints release those that a restart would still
+//! replay. A producer is refused only once dead bytes are below a tenth of the retained ones, or
+//! its wait has ended. Reclaiming goes on while the disk is full, and needs one segment of the
+//! reserve.
 
 use thalweg_base::{ByteCount, Span, Ticks};
 use thalweg_runtime::DiskSpace;

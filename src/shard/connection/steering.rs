@@ -4,6 +4,10 @@
 //! recent requests belong to one other shard, as those of a client with a single partition or of a
 //! coordinator's connection do. It migrates at most once in `STEERING_WAIT`, because a migration
 //! costs both cores more than a message over the mesh.
+//!
+//! The list of brokers never depends on the client, because libraries keep one list for all their
+//! connections. With the listener layout `ports`, each shard is a broker, and lists only its own
+//! groups, transactions and partitions.
 
 use std::collections::VecDeque;
 

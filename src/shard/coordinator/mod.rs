@@ -5,6 +5,16 @@
 //! Must not know: requests.
 //! May use: `partitions`, `message`, `turn`, `timers`.
 //!
+//! The first request that needs an internal topic creates it, and waits until its coordinator
+//! serves. The transaction coordinator sends markers only when its decision is durable, so a
+//! successor would send the same ones. A partition's leader holds a transaction's first batch until
+//! the coordinator has verified it (KIP-890), because a late batch could open a transaction that
+//! never ends.
+//!
+//! For a share group, the leader keeps the locks and delivery counts, and the share coordinator
+//! stores them. After a leader change, acquired records become available again, and accepted ones
+//! are never redelivered.
+//!
 //! The state machines are in `groups`, `txn` and `shares`; this module performs their I/O. Start
 //! reading at `Coordinators`, then `runtime`, whose `StateMachine` each coordinator implements.
 

@@ -2,6 +2,8 @@
 //!
 //! Fetches do not show them, because librdkafka fetches far ahead of the application. Commits do.
 //! Times come from the end offsets of earlier rounds, so no producer's clock matters.
+//!
+//! So a member is judged once it has committed, and only in classic and consumer groups.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -3,6 +3,21 @@
 //!
 //! An entry names its field and both values, so that other changes in the same response are still
 //! detected.
+//!
+//! The manual has the differences that concern users. These details differ too:
+//!
+//! - Internal topic and group keys, such as `internal.segment.bytes`, are refused.
+//! - APPEND and SUBTRACT on an unset cleanup policy start from the brokers' default, not `delete`.
+//! - A `retention.ms` from `log.retention.hours` has the source STATIC_BROKER_CONFIG.
+//! - A Produce response names up to 10,000 invalid records a shard, and the first of each batch.
+//! - A producer id that was replaced gets PRODUCER_FENCED, not INVALID_PRODUCER_ID_MAPPING.
+//! - A batch that repeats the sequences of an ended transaction, during the next one, gets
+//!   OUT_OF_ORDER_SEQUENCE_NUMBER. Kafka acknowledges it as a duplicate.
+//! - A fetch session can be continued only on the shard that began it.
+//! - A ShareFetch for 0 bytes gets one batch, as a Fetch does.
+//! - A share group that has fetched from an empty partition has the start offset 0 there.
+//! - An empty group without offsets remains until the next check for expired offsets.
+//! - A subscription pattern that compiles to more than 1 MiB is refused.
 
 mod cluster;
 mod configs;
