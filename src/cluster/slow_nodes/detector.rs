@@ -6,6 +6,8 @@
 //! | disk | one peer, or its own faster followers | has far slower writes than any other |
 //! | network | two peers whose other links are fine, or one and the node itself | has neither |
 //!
+//! Two peers also suffice for the only node that falls silent again and again.
+//!
 //! A node that carries a heavy load or catches up is expected to have queues, so its network is not
 //! blamed then, and its disk only for a long stall.
 
@@ -133,7 +135,14 @@ impl Evidence<'_> {
         let is_loaded = is_heavy || late_ms.max(reported.late_ms) < LATE_MS + self.copying_ms();
         let is_paused = reported.paused_ms >= NOISE_MS;
         let is_disk_slow = reported.disk_delay >= DISK_DELAY_MIN;
-        if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
+        if self.flaps_alone() {
+            // Long pauses count little in `paused_ms`, so the jitter of busy peers could hide them.
+            Some(if is_paused {
+                SlowCause::Process
+            } else {
+                SlowCause::Network
+            })
+        } else if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
             Some(SlowCause::Process)
         } else if is_disk_slow && self.stands_out(|it| it.disk_delay) {
             let write_ms_min = match is_loaded {
@@ -144,6 +153,14 @@ impl Evidence<'_> {
         } else {
             (!is_heavy && !is_paused && is_network_slow).then_some(SlowCause::Network)
         }
+    }
+
+    /// Returns whether two peers find that the node flaps, and none finds that of another node.
+    fn flaps_alone(&self) -> bool {
+        let peers = self.others.iter().flat_map(|it| &it.1.peers);
+        let flapping = peers.filter(|it| it.1.flaps && !self.metadata.is_slow(*it.0));
+        let flapping = Vec::from_iter(flapping.map(|it| *it.0));
+        flapping.len() > 1 && flapping.iter().all(|it| *it == self.node)
     }
 
     fn stands_out(&self, time: fn(&LatencyReport) -> u64) -> bool {

@@ -209,6 +209,7 @@ impl LatencyMonitor {
                     delayed_ms: 2 * LATE_MS,
                     late_ms: 2 * LATE_MS,
                     link_ms: 2 * LATE_MS,
+                    flaps: true,
                     ..PeerTimes::default()
                 };
                 report.peers.insert(*node, flaps);

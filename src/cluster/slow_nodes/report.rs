@@ -28,6 +28,8 @@ pub(super) struct PeerTimes {
     pub queued_ms: u64,
     /// It was catching up from the reporting node.
     pub copying_ms: u64,
+    /// It has fallen silent soon after an outage.
+    pub flaps: bool,
 }
 
 /// The observations of one shard, or of all shards of a node.
@@ -64,6 +66,7 @@ impl LatencyReport {
             times.link_ms = join(times.link_ms, other.link_ms);
             times.queued_ms = join(times.queued_ms, other.queued_ms);
             times.copying_ms = join(times.copying_ms, other.copying_ms);
+            times.flaps |= other.flaps;
         }
         self.late_ms = join(self.late_ms, other.late_ms);
         self.paused_ms = join(self.paused_ms, other.paused_ms);

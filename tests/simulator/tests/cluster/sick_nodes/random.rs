@@ -12,7 +12,7 @@ use simulator::cluster::sickness::Sickness;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
-use thalweg_runtime::sim::{DiskSpeed, LinkSpeed};
+use thalweg_runtime::sim::{DiskSpeed, LinkSpeed, Stalls};
 
 const INTERVAL: Span = Span::millis(10);
 const RECORD_BYTES: usize = 4_000;
@@ -261,6 +261,28 @@ fn commit_latency_recovers_in_the_hardest_known_runs() {
     for seed in [70_210, 80_112, 80_053, 80_171, 80_216] {
         one_sick_node(seed, &[]);
     }
+}
+
+#[test]
+fn a_flapping_node_is_demoted_although_all_nodes_are_short_of_cpu() {
+    check_seeds(2, |seed| {
+        let mut run = Run::draw(seed, &[]);
+        let (sick, load) = (run.pick_replica(), &mut run.load);
+        for node in 0..load.cluster.nodes {
+            load.cluster.net.world(node).throttle = Some(Stalls {
+                since: load.cluster.net.now(),
+                period: Span::millis(350 + run.random.below(100)),
+                length: Span::millis(100),
+            });
+        }
+        load.run_for(Span::seconds(5));
+        assert!(load.named.is_empty(), "named: {:?}", load.named);
+
+        (load.cluster).sicken(sick, Sickness::Flapping, |_| LinkSpeed::default());
+        load.run_for(Span::seconds(10));
+
+        assert_eq!(Vec::from_iter(&load.named), [&sick]);
+    });
 }
 
 #[test]
