@@ -1,6 +1,9 @@
 //! Black-box tests of `thalweg run`: its streams, signals and exit codes, and its cleanup however
 //! it ends. `tests/run` has the step that uses it with real clients.
 
+mod faults;
+mod setups;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, UdpSocket};
@@ -149,10 +152,29 @@ fn failures_of_run_itself_have_the_exit_codes_of_env_and_name_their_cause() {
         ("-- no-such-program", 127, "cannot run no-such-program"),
         ("-- /dev/null", 126, "cannot run /dev/null"),
         ("--override num.partitions=x -- true", 125, "num.partitions"),
-        ("--topic a:2000000 -- true", 125, "INVALID_PARTITIONS"),
+        ("--topic a:2000000 -- true", 2, "from 1 to"),
+        ("--topic a:1:3 -- true", 2, "--nodes is 1"),
+        ("--topic a:1:1:tidy -- true", 2, "cleanup.policy"),
+        ("--nodes 3 --port 65534 -- true", 2, "too high"),
+        ("--bootstrap-server a:1 -- true", 2, "--port PORT"),
+        (
+            "--override sasl.enabled.mechanisms=PLAIN -- true",
+            2,
+            "PLAINTEXT:SASL_PLAINTEXT",
+        ),
+        (
+            "--override listener.name.a.sasl.jaas.config=x -- true",
+            2,
+            "listener.name.plaintext.",
+        ),
+        (
+            "--override listener.security.protocol.map=PLAINTEXT:SSL -- true",
+            125,
+            "ssl.keystore",
+        ),
         ("--override listen=localhost:1 -- true", 2, "set listeners"),
         ("--topic a:1 --topic a:2 -- true", 2, "twice"),
-        ("--topic a:0 -- true", 2, "orders:6"),
+        ("--topic a:0 -- true", 2, "number of partitions"),
         ("--topic a/b:1 -- true", 2, "topic name"),
         ("--nodes 2 -- true", 2, "1 or 3"),
         ("--fault kill --every 0s -- true", 2, "above zero"),

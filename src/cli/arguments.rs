@@ -20,7 +20,7 @@ use super::monitoring::Metrics;
 use super::paths;
 use super::recover::Recover;
 use super::remove_node::RemoveNode;
-use super::run::Run;
+use super::run::{Fault, Run};
 use super::scratch::parse_nodes;
 use super::secure::Secure;
 use super::set_aside::SetAside;
@@ -80,6 +80,9 @@ pub enum Command {
     /// Run a command, such as your tests, beside scratch brokers, also under faults.
     #[command(after_help = help_texts::RUN)]
     Run(Run),
+    /// Inside the command of 'run': kill, pause, restart or slow down a partition's leader.
+    #[command(after_help = help_texts::FAULT)]
+    Fault(Fault),
     /// Check that this machine, a data directory and the addresses meet a broker's requirements.
     #[command(
         after_help = "Example:\n  thalweg doctor --data-dir ./thalweg-data --listen localhost:9092"

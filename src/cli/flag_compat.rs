@@ -6,6 +6,7 @@ use clap::Error;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use super::arguments::Command;
 use super::command_hints::{self, starts_with};
 use super::command_line::{self, CommandLine};
 
@@ -162,6 +163,10 @@ const EQUIVALENTS: &[Equivalent] = &[
     ("acl", &["--allow-host", "--deny-host"], "--host ADDRESS"),
     ("acl", &["--resource-pattern-type"], "--topic-prefix PREFIX"),
     ("user", &["--password", "-p"], "--password-file FILE"),
+    ("run", BROKER_FLAGS, "--port PORT"),
+    ("run", &["-p"], "--port PORT"),
+    ("run", &["-t"], "--topic NAME:PARTITIONS"),
+    ("run", &["--set", "-X"], "--override KEY=VALUE"),
     ("top", BROKER_FLAGS, "--console URL"),
     ("client", BROKER_FLAGS, "--console URL"),
     ("topic traffic", BROKER_FLAGS, "--console URL"),
@@ -199,15 +204,20 @@ pub(super) fn parse() -> CommandLine {
 }
 
 fn read(mut args: Vec<OsString>) -> Result<CommandLine, Error> {
-    let mut moved = Vec::new();
+    let (mut moved, mut first_error) = (Vec::new(), None);
     loop {
         let error = match command_line::parse(&args) {
-            Ok(arguments) => return Ok(arguments),
+            Ok(line) => {
+                // A rewrite would have made our flag, or its value, a part of the user's command.
+                let refusal = first_error.filter(|_| matches!(line.command, Command::Run(_)));
+                return refusal.map_or(Ok(line), Err);
+            }
             Err(error) => error,
         };
         let usage = usage_of(&error);
         let command = command_of(&usage);
-        let words: Vec<&str> = args.iter().skip(1).filter_map(|it| it.to_str()).collect();
+        let ours = args.iter().skip(1).take_while(|it| *it != "--");
+        let words: Vec<&str> = ours.filter_map(|it| it.to_str()).collect();
         let Some(flag) = unexpected(&error) else {
             return Err(with_command_hint(error, &command, &words));
         };
@@ -220,6 +230,7 @@ fn read(mut args: Vec<OsString>) -> Result<CommandLine, Error> {
             _ => return Err(error),
         }
         moved.push(flag);
+        first_error.get_or_insert(error);
     }
 }
 
@@ -327,7 +338,11 @@ fn long_form<'a>(flag: &'a str, words: &[&str]) -> &'a str {
 
 /// Returns Thalweg's equivalent of a flag of another tool.
 fn equivalent_of(flag: &str, used: &[&str]) -> Option<String> {
-    let is_of = |command: &str| starts_with(used, command);
+    // The entries for all commands name flags of clients, which `run` and `fault` are not.
+    let is_of = |command: &str| match used {
+        [name @ ("run" | "fault")] => command == *name,
+        _ => starts_with(used, command),
+    };
     let mut entries = EQUIVALENTS.iter();
     let entry = entries.find(|(command, flags, _)| is_of(command) && flags.contains(&flag));
     let is_file = flag.ends_with(".properties") || flag.ends_with(".toml");

@@ -12,6 +12,17 @@ started are killed.
 The exit code is the command's, or 128 + N if signal N has ended it. It is 125 if a broker has
 failed, 126 if the command cannot be run, and 127 if it is not found.";
 
+pub(crate) const FAULT: &str = "\
+Examples:
+  thalweg fault kill --leader-of orders:0
+  thalweg fault pause --leader-of orders:0 --for 30s
+
+The command returns when the node is dead, paused or slow, or after a restart when it serves again.
+It first ends an earlier fault, and waits until the cluster is healthy. It exits with 75 if that
+takes a minute, and with 1 if the partition does not exist.
+
+The JSON has fault, topic, partition, duration_ms, and the leader's node, broker_id and address.";
+
 pub(crate) const TOPIC_DESCRIBE: &str = "\
 Example:
   thalweg topic describe orders

@@ -174,6 +174,7 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Run(options) => run::run(&options),
+        Command::Fault(options) => run::fault(&options),
         Command::Topic(command) => topic::run(&command, connector),
         Command::Produce(options) => {
             decoding.warn_about_text(options.key_separator.is_some());

@@ -1,9 +1,10 @@
-//! What `demo` and `run` share: the command lines of scratch brokers on loopback ports, and the
-//! waits for such a cluster.
+//! What `demo` and `run` share: scratch brokers on loopback ports, and the health check of such a
+//! cluster. `brokers` supervises the processes.
+
+pub(super) mod brokers;
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
-use std::path::Path;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::process::Command;
 
 use thalweg_client::{Admin, Connector};
@@ -33,14 +34,6 @@ pub(super) fn this_program() -> Result<Command, Failure> {
         true => Ok(Command::new(path)),
         false => Ok(Command::new("/proc/self/exe")),
     }
-}
-
-/// Returns the command of a broker that works on any file system.
-pub(super) fn serve(directory: &Path, listen: &str) -> Result<Command, Failure> {
-    let mut command = this_program()?;
-    command.args(["serve", "--allow-buffered", "--listen", listen]);
-    command.arg("--data-dir").arg(directory);
-    Ok(command)
 }
 
 /// The flags of a broker that shares the machine with others. Without the second, every broker
@@ -84,6 +77,22 @@ impl Ports {
         }
         reserved.map_err(|error| Failure::unavailable(format!("no port is free: {error}")))
     }
+
+    /// Reserves `count` ports from `first` on, which must not pass the last port.
+    pub(super) fn reserve_from(first: u16, count: u16) -> Result<Self, Failure> {
+        let reserve = |port| {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+            let lock =
+                UdpSocket::bind(address).and_then(|it| TcpListener::bind(address).map(|_| it));
+            lock.map(|it| (address.to_string(), it)).map_err(|error| {
+                let remedy = "choose another --port, or leave it out for a free one";
+                Failure::unavailable(format!("cannot listen on {address}: {error}; {remedy}"))
+            })
+        };
+        let reserved = (0..count).map(|it| reserve(first + it));
+        let (addresses, _locks) = reserved.collect::<Result<_, _>>()?;
+        Ok(Self { addresses, _locks })
+    }
 }
 
 /// Checks that each of `servers` lists all of them and all `topics`, and shows every partition with
@@ -91,9 +100,13 @@ impl Ports {
 ///
 /// # Errors
 /// A failure that says what is missing.
-pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(), Failure> {
+pub(super) fn check_healthy(
+    connector: &Connector,
+    servers: &[String],
+    topics: &[String],
+) -> Result<(), Failure> {
     for server in servers {
-        let metadata = Connector::plaintext().connect(server)?.metadata(None)?;
+        let metadata = connector.connect(server)?.metadata(None)?;
         let names = || metadata.topics.iter().filter_map(|it| it.name.as_ref());
         let is_unknown = |topic: &&String| names().all(|it| it.as_str() != *topic);
         let mut partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
@@ -116,7 +129,7 @@ pub(super) fn check_healthy(servers: &[String], topics: &[String]) -> Result<(),
     }
     // Metadata does not show a node that has yet to catch up with the quorum.
     servers.iter().try_for_each(|server| {
-        let status = Admin::new(&Connector::plaintext(), server).status()?;
+        let status = Admin::new(connector, server).status()?;
         // A node counts as slow for ten seconds after its second pause, but has all its records.
         let verdict = status.without_slow_nodes().verdict();
         verdict.map_err(|failure| Failure::try_again(failure.message))

@@ -1,9 +1,11 @@
-"""Two producers under faults, with pytest and confluent-kafka. Only the idempotent one passes.
+"""Producers under faults, with pytest and confluent-kafka. Only the idempotent ones pass.
 
     thalweg run --nodes 3 --topic numbers:1 --fault kill -- pytest -k idempotent test_failover.py
+    thalweg run --nodes 3 --topic numbers:1 -- pytest -k chosen_lines test_failover.py
 """
 
 import os
+import subprocess
 import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
@@ -22,6 +24,18 @@ def test_an_idempotent_producer_writes_each_record_once() -> None:
     write(producer, END)
 
     assert read_numbers() == list(range(count))
+
+
+def test_faults_at_chosen_lines_lose_no_record() -> None:
+    producer = Producer({**CLUSTER, "enable.idempotence": True})
+    write(producer, b"0")
+
+    for number, fault in enumerate(["kill", "pause", "slow", "restart"], start=1):
+        subprocess.run(["thalweg", "fault", fault, "--leader-of", f"{TOPIC}:0"], check=True)
+        write(producer, str(number).encode())
+    write(producer, END)
+
+    assert read_numbers() == [0, 1, 2, 3, 4]
 
 
 def test_a_producer_without_retries_delivers_every_record() -> None:

@@ -3,7 +3,8 @@
     run_faults.py THALWEG FOLDER SEED PYTEST CLASSPATH
 
 The idempotent producers must pass under every fault. Those without retries must pass without
-faults, and report a failed delivery with them.
+faults, and report a failed delivery with them. One test of pytest causes its own faults, with
+`thalweg fault`.
 """
 
 import os
@@ -37,7 +38,9 @@ class Case:
 
 
 CLIENTS = ("pytest", "go", "java")
+CHOSEN_LINES = Case("pytest", "chosen_lines")
 CASES = [
+    CHOSEN_LINES,
     *(Case(client, "idempotent", fault) for client in CLIENTS for fault in ("kill", "pause")),
     # A clean stop takes 5 s under franz-go, so a longer interval would leave time for few faults.
     *(Case(client, "idempotent", "restart", "1s") for client in CLIENTS),
@@ -65,7 +68,7 @@ class Runner:
             "pytest": [self.pytest, "-qs", "--tb=line", "-p", "no:cacheprovider", "-k", case.test,
                        "tests/clients/test_failover.py"],
             "go": ["go", "-C", "tests/clients/go", "test", "-v", "-count=1", "-vet=off",
-                   "-run", GO_TESTS[case.test], "./failover"],
+                   "-run", GO_TESTS.get(case.test, ""), "./failover"],
             "java": ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", self.classpath,
                      "Failover", case.test],
         }[case.client]
@@ -77,8 +80,10 @@ class Runner:
         folder = Path(self.folder, str(case))
         folder.mkdir()
         log = folder / "output"
+        path = f"{Path(self.thalweg).absolute().parent}{os.pathsep}{os.environ['PATH']}"
+        variables = {**os.environ, "TMPDIR": str(folder), "PATH": path}
         try:
-            with running(command, log, env={**os.environ, "TMPDIR": str(folder)}) as process:
+            with running(command, log, env=variables) as process:
                 status = process.wait(TIMEOUT_S)
             check = check_failed if case.error else check_passed
             print(f"{case}: {check(case, status, log.read_text())}\n", end="")
@@ -102,6 +107,10 @@ def count_faults(case: Case, output: str) -> int:
 
 def check_passed(case: Case, status: int, output: str) -> str:
     assert status == 0, f"exit code {status}"
+    if case == CHOSEN_LINES:
+        verbs = re.findall(r"thalweg run: .* s: (\w+) node \d+, the leader of numbers-0", output)
+        assert verbs == ["killed", "paused", "slowed", "terminated"], verbs
+        return f"wrote a record after each of {len(verbs)} faults"
     writing = re.search(r"writing\n(.*)wrote ([1-9]\d*) records", output, re.DOTALL)
     assert writing, "the test wrote no records"
     faults = count_faults(case, writing[1])

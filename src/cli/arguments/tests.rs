@@ -118,6 +118,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         "completions",
         "demo",
         "doctor",
+        "fault",
         "inspect",
         "manual",
         "metrics dashboard",

@@ -1,97 +1,35 @@
-//! The demo's broker: a child process that exits with the demo and leaves no files behind.
+//! Starts a broker of the demo, and reads its startup summary.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, ExitStatus, Stdio};
+use std::process::{ChildStdout, ExitStatus};
 
-use crate::{Failure, scratch};
+use crate::Failure;
+use crate::scratch::brokers::{Brokers, Launch, Mode};
 
-use super::Printer;
-
-/// A broker child process. Its standard input is a pipe from this process, so it stops and removes
-/// its data directory however this process exits.
-pub struct BrokerProcess {
-    child: Child,
-    directory: PathBuf,
-    /// Whether the directory did not exist before, and so may be removed.
-    is_ours: bool,
-}
-
-impl BrokerProcess {
-    /// Starts a broker in a new subdirectory of the working directory.
-    pub fn start(
-        printer: Printer,
-        driver: Option<&str>,
-        flags: &[String],
-    ) -> Result<(Self, BrokerOutput), Failure> {
-        let directory = PathBuf::from(format!("thalweg-demo-{}", std::process::id()));
-        printer.print(&format!(
-            "$ thalweg serve --data-dir {} --listen 127.0.0.1:0{}\n",
-            directory.display(),
-            driver_flag(driver)
-        ))?;
-        Self::start_in(directory, driver, flags)
-    }
-
-    /// Starts a broker in `directory` with additional `flags`.
-    pub fn start_in(
-        directory: PathBuf,
-        driver: Option<&str>,
-        flags: &[String],
-    ) -> Result<(Self, BrokerOutput), Failure> {
-        let is_ours = !directory.exists();
-        let mut child = scratch::serve(&directory, "127.0.0.1:0")?
-            .arg("--until-input-ends")
-            .args(driver.map(|name| format!("--driver={name}")))
-            .args(flags)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|error| Failure::failed(format!("cannot start the broker: {error}")))?;
-        let output = BrokerOutput {
-            pid: child.id(),
-            directory: directory.clone(),
-            console: None,
-            lines: BufReader::new(child.stdout.take().expect("it is piped")),
-        };
-        let running = Self {
-            child,
-            directory,
-            is_ours,
-        };
-        Ok((running, output))
-    }
-
-    /// Kills the broker with SIGKILL and removes its directory.
-    pub fn kill(mut self) -> Result<(), Failure> {
-        // An error means that the process has already exited.
-        let _ = self.child.kill();
-        self.stop().map(drop)
-    }
-
-    /// Returns the exit status if the broker has exited.
-    pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().ok().flatten()
-    }
-
-    /// Shuts the broker down cleanly, and removes its directory if the broker did not.
-    pub fn stop(mut self) -> Result<ExitStatus, Failure> {
-        drop(self.child.stdin.take());
-        let status = self.child.wait();
-        let status = status
-            .map_err(|error| Failure::failed(format!("cannot wait for the broker: {error}")))?;
-        if self.is_ours && self.directory.exists() {
-            fs::remove_dir_all(&self.directory).map_err(|error| {
-                let directory = self.directory.display();
-                Failure::failed(format!(
-                    "cannot remove {directory}: {error}; remove it by hand"
-                ))
-            })?;
-        }
-        Ok(status)
-    }
+/// Starts `node` in `directory` with additional `flags`.
+pub fn start(
+    brokers: &mut Brokers,
+    node: u16,
+    directory: &str,
+    driver: Option<&str>,
+    mut flags: Vec<String>,
+) -> Result<BrokerOutput, Failure> {
+    flags.extend(driver.map(|name| format!("--driver={name}")));
+    let (pid, stdout) = brokers.start(Launch {
+        node,
+        directory: directory.into(),
+        listen: "127.0.0.1:0",
+        flags: &flags,
+        mode: Mode::Foreground,
+    })?;
+    Ok(BrokerOutput {
+        pid,
+        directory: directory.into(),
+        console: None,
+        lines: BufReader::new(stdout.expect("it is piped")),
+    })
 }
 
 /// Returns what a printed `serve` command ends with, if the demo was given a driver.

@@ -28,9 +28,10 @@ use thalweg_runtime::probe::{self, DeviceProbe, DirectIo};
 use thalweg_runtime::real::Stopper;
 
 use super::arguments::{Broker, Consume, Demo, Format, IsolationLevel, Output, Topic};
+use super::scratch::brokers::Brokers;
 use super::{Failure, consume, hint, print_line, produce, program, stdout_failure, topic};
 
-use broker::{BrokerOutput, BrokerProcess, code_of};
+use broker::{BrokerOutput, code_of, driver_flag};
 use disk_budget::DiskBudget;
 use monitor::Monitor;
 use report::Report;
@@ -83,8 +84,13 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     // A second signal must not interrupt the broker's cleanup.
     stopper.on_signals(true);
-    let (broker, output) =
-        BrokerProcess::start(printer, options.driver.as_deref(), &budget.flags())?;
+    let (mut brokers, driver) = (Brokers::default(), options.driver.as_deref());
+    let directory = format!("thalweg-demo-{}", std::process::id());
+    printer.print(&format!(
+        "$ thalweg serve --data-dir {directory} --listen 127.0.0.1:0{}\n",
+        driver_flag(driver)
+    ))?;
+    let output = broker::start(&mut brokers, 1, &directory, driver, budget.flags())?;
     let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let scenario = thread::spawn(move || {
         let _ended = ended;
@@ -92,7 +98,7 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     });
     stopper.await_request();
     let stopping = printer.print("\nStopping: ");
-    let status = broker.stop()?;
+    let status = brokers.shut_down(1)?;
     let done = if status.success() {
         format!("the broker flushed, sealed and ended ({status}).\n")
     } else {

@@ -23,6 +23,30 @@ fn top_names_its_own_flag_for_a_broker_address_and_topic_does_not() {
 }
 
 #[test]
+fn no_flag_is_moved_into_the_command_of_run() {
+    for args in [
+        "run --bootstrap-server a:1 -- echo hi",
+        "run --command-config file echo hi",
+        "--bootstrap-server a:1 run echo hi",
+        "run --group billing -- echo hi",
+        "run -t orders -- echo hi",
+        "run --list -- echo hi",
+    ] {
+        let error = typed(args).expect_err(args);
+        assert!(error.contains("unexpected argument"), "{args}: {error}");
+    }
+}
+
+#[test]
+fn the_tips_for_run_name_only_its_own_flags() {
+    let error = typed("run -b a:1 -- pytest -X -t").unwrap_err();
+    assert!(error.contains("use '--port PORT' instead"), "{error}");
+    assert_eq!(error.matches("tip:").count(), 1, "{error}");
+    let error = typed("run --password x -- pytest").unwrap_err();
+    assert!(!error.contains("--command-config"), "{error}");
+}
+
+#[test]
 fn a_topic_or_group_may_be_given_by_flag_as_in_the_kafka_tools() {
     for (theirs, ours) in [
         (

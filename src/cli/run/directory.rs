@@ -5,6 +5,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -14,13 +15,19 @@ const PREFIX: &str = "thalweg-run-";
 const LOGS_PREFIX: &str = "thalweg-logs-";
 const MARKER: &str = "scratch-of-thalweg-run";
 
+/// Returns `TMPDIR`. An empty one counts as unset, as for `mktemp`.
+pub(super) fn parent() -> PathBuf {
+    let named = std::env::var_os("TMPDIR").filter(|it| !it.is_empty());
+    named.map_or_else(|| "/tmp".into(), PathBuf::from)
+}
+
 /// A directory that is removed when this value is dropped.
 pub(super) struct Directory {
     path: PathBuf,
     /// The directory for the logs, if they are kept.
     logs: PathBuf,
     /// Holds the lock, which the kernel releases however the process ends.
-    _lock: File,
+    lock: File,
 }
 
 impl Directory {
@@ -39,7 +46,7 @@ impl Directory {
             Ok(Self {
                 path,
                 logs: parent.join(format!("{LOGS_PREFIX}{id}")),
-                _lock: lock,
+                lock,
             })
         };
         create().map_err(|error: io::Error| {
@@ -52,6 +59,22 @@ impl Directory {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns a name of the directory that a broker's flags take literally. They must be UTF-8,
+    /// and some characters are syntax, such as the comma between two data directories.
+    pub(super) fn path_for_flags(&self) -> Result<PathBuf, Failure> {
+        let is_plain = |it: char| it.is_alphanumeric() || "/._-".contains(it);
+        if self
+            .path
+            .to_str()
+            .is_some_and(|it| it.chars().all(is_plain))
+        {
+            return Ok(self.path.clone());
+        }
+        let process = fs::canonicalize("/proc/self")
+            .map_err(|error| Failure::failed(format!("cannot read /proc/self: {error}")))?;
+        Ok(process.join(format!("fd/{}", self.lock.as_raw_fd())))
     }
 
     /// Moves the files `logs` to a directory that no run removes, and returns it.

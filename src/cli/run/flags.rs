@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum, ValueHint};
 
+use super::security;
 use crate::Failure;
 use crate::scratch::parse_nodes;
+use thalweg_admin::declared_topics::{self, DeclaredTopic};
 use thalweg_admin::{BrokerKey, Named};
-use thalweg_cluster::check_topic_name;
-use thalweg_server::values::byte_count::parse_setting;
+use thalweg_server::values::byte_count::{parse_setting, without_unit};
 use thalweg_server::values::duration::parse_duration;
 
 /// The keys by which `run` finds its brokers and their files.
@@ -32,16 +33,21 @@ pub struct Run {
     /// Number of brokers, 1 or 3.
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub(super) nodes: u16,
-    /// A topic to create, with the default number of replicas; may be repeated.
-    #[arg(long = "topic", value_name = "NAME:PARTITIONS", value_parser = parse_topic)]
-    pub(super) topics: Vec<NewTopic>,
+    /// Port of node 1 on 127.0.0.1; further nodes take the next ones [default: free ports].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) port: Option<u16>,
+    /// A topic to create: NAME, NAME:PARTITIONS, or entries of create.topics such as
+    /// state:1:3:compact; may be repeated.
+    #[arg(long = "topic", value_name = "TOPIC", value_parser = parse_topics)]
+    topic_lists: Vec<TopicList>,
     /// Set a broker config, such as auto.create.topics.enable=false; may be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
     pub(super) overrides: Vec<(String, String)>,
     /// Disturb the leader of a random partition, again and again, while the command runs.
     #[arg(long, value_enum, value_name = "FAULT")]
-    pub(super) fault: Option<Fault>,
-    /// Time for which the cluster is healthy before each fault, and the length of a pause.
+    pub(super) fault: Option<FaultKind>,
+    /// Time for which the cluster is healthy before each fault, and how long a node is paused or
+    /// slow.
     #[arg(
         long,
         value_name = "DURATION",
@@ -65,44 +71,54 @@ pub struct Run {
 impl Run {
     /// Checks what clap cannot, because it parses one value at a time.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let mut names = BTreeSet::new();
-        match self.topics.iter().find(|it| !names.insert(&it.name)) {
-            Some(topic) => Err(Failure::usage(format!(
-                "--topic names {} twice",
-                topic.name
-            ))),
-            None => Ok(()),
+        let (mut names, nodes) = (BTreeSet::new(), self.nodes);
+        for DeclaredTopic { name, replicas, .. } in self.topics() {
+            if !names.insert(name) {
+                return Err(Failure::usage(format!("--topic names {name} twice")));
+            }
+            if i32::from(*replicas) > i32::from(nodes) {
+                return Err(Failure::usage(format!(
+                    "--topic {name} has {replicas} replicas, but --nodes is {nodes}"
+                )));
+            }
         }
+        if let Some(port) = self.port.filter(|it| it.checked_add(nodes - 1).is_none()) {
+            return Err(Failure::usage(format!(
+                "--port {port} is too high: {nodes} nodes take consecutive ports"
+            )));
+        }
+        security::check(&self.overrides)
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = &DeclaredTopic> {
+        self.topic_lists.iter().flat_map(|it| &it.0)
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Fault {
-    /// SIGKILL, and a start on the same data half a second later.
+pub(super) enum FaultKind {
+    /// SIGKILL, and later a start on the same data.
     Kill,
-    /// SIGSTOP, and SIGCONT after --every.
+    /// SIGSTOP, and later SIGCONT.
     Pause,
     /// SIGTERM, which hands the leaderships over, and a start on the same data.
     Restart,
+    /// Pauses of 100 ms, with 20 ms between them.
+    Slow,
 }
 
+/// The topics of one `--topic`.
 #[derive(Clone, Debug)]
-pub(super) struct NewTopic {
-    pub name: String,
-    pub partitions: i32,
-}
+struct TopicList(Vec<DeclaredTopic>);
 
-/// Parses `NAME:PARTITIONS`. A name alone has one partition.
-fn parse_topic(text: &str) -> Result<NewTopic, String> {
-    let (name, partitions) = text.split_once(':').unwrap_or((text, "1"));
-    check_topic_name(name).map_err(|error| error.to_string())?;
-    match partitions.parse() {
-        Ok(partitions @ 1..) => Ok(NewTopic {
-            name: name.to_owned(),
-            partitions,
-        }),
-        _ => Err("write a name and a number of partitions, such as orders:6".to_owned()),
-    }
+/// Parses entries of `create.topics`. A single one may omit its replicas, and then its partitions.
+fn parse_topics(text: &str) -> Result<TopicList, String> {
+    let omitted = match text.matches(':').count() {
+        0 => ":1:-1",
+        1 => ":-1",
+        _ => "",
+    };
+    declared_topics::parse_with(&format!("{text}{omitted}"), without_unit).map(TopicList)
 }
 
 fn parse_override(text: &str) -> Result<(String, String), String> {
@@ -116,9 +132,9 @@ fn parse_override(text: &str) -> Result<(String, String), String> {
     }
 }
 
-fn parse_interval(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
     match parse_duration(text)? {
-        Duration::ZERO => Err("the time between two faults must be above zero".to_owned()),
+        Duration::ZERO => Err("the time must be above zero".to_owned()),
         interval => Ok(interval),
     }
 }

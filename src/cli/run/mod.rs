@@ -4,21 +4,28 @@
 //! below a second process of this program, the supervisor, which outlives a kill of this one for
 //! long enough to kill everything that the command has started.
 //!
-//! Start reading at `run`. `session` waits and forwards signals, `nodes` has the brokers, `faults`
-//! disturbs them, and `directory` has their files.
+//! Start reading at `run`. `session` waits and forwards signals, `nodes` has the brokers, and
+//! `directory` has their files. `faults` disturbs them, also when `fault_command` requests that
+//! through `control`.
 
+mod control;
 mod directory;
+mod fault_command;
 mod faults;
 mod flags;
+mod leaders;
 mod nodes;
+mod security;
 mod session;
+mod space;
 
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write};
+use std::path::Path;
 use std::process::Command;
 
+use thalweg_client::Admin;
 use thalweg_client::admin::TopicCounts;
-use thalweg_client::{Admin, Connector};
 use thalweg_runtime::process;
 
 use super::{Failure, scratch};
@@ -26,7 +33,9 @@ use directory::Directory;
 use faults::Injector;
 use nodes::Nodes;
 use session::{End, Session};
+use space::Space;
 
+pub use fault_command::{Fault, fault};
 pub use flags::Run;
 
 /// The exit codes that `env` and `timeout` have for their own failures, so that a script can tell
@@ -41,8 +50,9 @@ pub fn run(options: &Run) -> Result<u8, Failure> {
         return supervise(&options.command);
     }
     options.check()?;
-    let mut session = Session::new();
-    let code = run_beside_brokers(options, &mut session).map_err(|failure| Failure {
+    let parent = directory::parent();
+    let mut session = Session::new(Space::of(&parent));
+    let code = run_beside_brokers(options, &parent, &mut session).map_err(|failure| Failure {
         code: RUN_FAILED,
         ..failure
     })?;
@@ -50,23 +60,21 @@ pub fn run(options: &Run) -> Result<u8, Failure> {
     Ok(code)
 }
 
-fn run_beside_brokers(options: &Run, session: &mut Session) -> Result<u8, Failure> {
-    let directory = Directory::create(&std::env::temp_dir())?;
-    let mut nodes = Nodes::new(options, directory.path())?;
-    let mut injector = Injector::new(options);
+fn run_beside_brokers(options: &Run, parent: &Path, session: &mut Session) -> Result<u8, Failure> {
+    let directory = Directory::create(parent)?;
+    session.space.check(options.nodes)?;
+    let mut nodes = Nodes::new(options, &directory)?;
+    let calls = control::listen(directory.path())?;
 
-    let end = match start(options, session, &mut nodes) {
-        Ok(()) => match &mut injector {
-            Some(injector) => injector.run(session, &mut nodes),
-            None => session.await_end(&mut nodes),
-        },
-        Err(end) => end,
+    let (end, summary) = match start(options, directory.path(), session, &mut nodes) {
+        Ok(()) => Injector::run(options, calls, session, &mut nodes),
+        Err(end) => (end, None),
     };
 
     session.kill_command();
-    nodes.kill_all();
-    if let Some(injector) = injector.filter(|_| session.has_started_command()) {
-        injector.print_summary();
+    let killed = nodes.brokers.kill_all();
+    for line in killed.err().map(|it| it.message).iter().chain(&summary) {
+        print(line);
     }
     if !matches!(end, End::Exited(0) | End::Interrupted(_)) {
         match directory.keep_logs(&nodes.logs()) {
@@ -82,30 +90,41 @@ fn run_beside_brokers(options: &Run, session: &mut Session) -> Result<u8, Failur
 }
 
 /// Starts the brokers, creates the topics, and then starts the command.
-fn start(options: &Run, session: &mut Session, nodes: &mut Nodes) -> Result<(), End> {
+fn start(
+    options: &Run,
+    directory: &Path,
+    session: &mut Session,
+    nodes: &mut Nodes,
+) -> Result<(), End> {
     for node in 1..=options.nodes {
         nodes.start(node)?;
     }
-    session.await_healthy(nodes, &[])?;
-    let servers = nodes.servers().join(",");
-    for topic in &options.topics {
-        let admin = Admin::new(&Connector::plaintext(), &servers);
+    session.await_healthy(nodes, &[])??;
+    // With more shards than one, the nodes have taken more space than was expected.
+    session.space.check(0)?;
+    // Under `create.topics`, a restart would bring back a topic that the command has deleted.
+    for topic in options.topics().cloned() {
         let counts = TopicCounts {
             partitions: topic.partitions,
-            replication_factor: -1,
+            replication_factor: topic.replicas,
         };
-        let name = topic.name.clone();
-        session.await_call(nodes, move || admin.create_topic(&name, counts, &[]))??;
+        let (name, configs) = (topic.name, Vec::from_iter(topic.configs));
+        session.await_call(nodes, move |access| {
+            let admin = Admin::new(&access.connector, &access.servers.join(","));
+            admin.create_topic(&name, counts, &configs)
+        })??;
     }
-    if !options.topics.is_empty() {
-        let names = Vec::from_iter(options.topics.iter().map(|it| it.name.clone()));
-        session.await_healthy(nodes, &names)?;
+    let names = Vec::from_iter(options.topics().map(|it| it.name.clone()));
+    if !names.is_empty() {
+        session.await_healthy(nodes, &names)??;
     }
+    let servers = nodes.servers.join(",");
     let mut supervisor = scratch::this_program()?;
     supervisor.args(["run", "--supervise", "--"]);
     supervisor.args(&options.command);
     supervisor.env("KAFKA_BOOTSTRAP_SERVERS", &servers);
     supervisor.env("THALWEG_BOOTSTRAP_SERVER", &servers);
+    supervisor.env(control::VARIABLE, directory);
     Ok(session.start(&mut supervisor)?)
 }
 

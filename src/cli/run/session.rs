@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use thalweg_runtime::process::{self, Interrupts, Signal};
 
-use super::nodes::Nodes;
+use super::nodes::{Access, Nodes};
+use super::space::Space;
 use crate::{Failure, scratch};
 
 /// How long the cluster may take to become healthy, or a node to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_POLL_INTERVAL: Duration = Duration::from_millis(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a run is over.
 #[derive(Debug)]
@@ -37,15 +38,17 @@ pub(super) struct Session {
     /// The process that runs the command, and exits with its code.
     supervisor: Option<Child>,
     has_received_sigint: bool,
+    pub space: Space,
 }
 
 impl Session {
     /// Call this before the process starts a thread, which would otherwise receive the signals.
-    pub(super) fn new() -> Self {
+    pub(super) fn new(space: Space) -> Self {
         Self {
             interrupts: Interrupts::block(),
             supervisor: None,
             has_received_sigint: false,
+            space,
         }
     }
 
@@ -54,10 +57,6 @@ impl Session {
         let failure = |error| Failure::failed(format!("cannot start the command: {error}"));
         self.supervisor = Some(started.map_err(failure)?);
         Ok(())
-    }
-
-    pub(super) fn has_started_command(&self) -> bool {
-        self.supervisor.is_some()
     }
 
     /// Kills the command if it still runs.
@@ -79,29 +78,14 @@ impl Session {
         }
     }
 
-    pub(super) fn await_end(&mut self, nodes: &mut Nodes) -> End {
-        loop {
-            if let Err(end) = self.poll(nodes, Duration::MAX) {
-                return end;
-            }
-        }
-    }
-
-    pub(super) fn sleep(&mut self, nodes: &mut Nodes, length: Duration) -> Result<(), End> {
-        let started = Instant::now();
-        while let Some(left) = length.checked_sub(started.elapsed()) {
-            self.poll(nodes, left)?;
-        }
-        Ok(())
-    }
-
     /// Makes a blocking call on another thread, so that it delays no signal.
     pub(super) fn await_call<T: Send + 'static>(
         &mut self,
         nodes: &mut Nodes,
-        call: impl FnOnce() -> T + Send + 'static,
+        call: impl FnOnce(&Access) -> T + Send + 'static,
     ) -> Result<T, End> {
-        let thread = thread::spawn(call);
+        let access = nodes.access.clone();
+        let thread = thread::spawn(move || call(&access));
         while !thread.is_finished() {
             self.poll(nodes, CALL_POLL_INTERVAL)?;
         }
@@ -114,52 +98,49 @@ impl Session {
         &mut self,
         nodes: &mut Nodes,
         topics: &[String],
-    ) -> Result<(), End> {
+    ) -> Result<Result<(), Failure>, End> {
         self.retry(nodes, |session, nodes| {
-            let (servers, topics) = (nodes.servers().to_vec(), topics.to_vec());
-            session.await_call(nodes, move || scratch::check_healthy(&servers, &topics))
-        })
-    }
-
-    /// Waits until `node`, which was told to stop, has exited.
-    pub(super) fn await_exit(&mut self, nodes: &mut Nodes, node: u16) -> Result<(), End> {
-        self.retry(nodes, |_, nodes| {
-            Ok(match nodes.is_running(node) {
-                true => Err(Failure::try_again(format!("node {node} has not stopped"))),
-                false => Ok(()),
+            let topics = topics.to_vec();
+            session.await_call(nodes, move |access| {
+                scratch::check_healthy(&access.connector, &access.servers, &topics)
             })
         })
     }
 
     /// Repeats `attempt` until its inner result is a success, for at most `TIMEOUT`.
-    fn retry(
+    pub(super) fn retry<T>(
         &mut self,
         nodes: &mut Nodes,
-        attempt: impl Fn(&mut Self, &mut Nodes) -> Result<Result<(), Failure>, End>,
-    ) -> Result<(), End> {
+        attempt: impl Fn(&mut Self, &mut Nodes) -> Result<Result<T, Failure>, End>,
+    ) -> Result<Result<T, Failure>, End> {
         let (started, mut is_reported) = (Instant::now(), false);
-        while let Err(failure) = attempt(self, nodes)? {
-            if started.elapsed() > TIMEOUT / 4 && !std::mem::replace(&mut is_reported, true) {
-                let seconds = started.elapsed().as_secs();
-                eprintln!("thalweg: waiting for {seconds} s: {}", failure.message);
-            }
+        loop {
+            let failure = match attempt(self, nodes)? {
+                Ok(value) => return Ok(Ok(value)),
+                Err(failure) => failure.message,
+            };
+            let seconds = started.elapsed().as_secs();
             if started.elapsed() > TIMEOUT {
-                let message = format!("after {} s, {}", TIMEOUT.as_secs(), failure.message);
-                return Err(Failure::failed(message).into());
+                return Ok(Err(Failure::try_again(format!(
+                    "after {seconds} s, {failure}"
+                ))));
+            }
+            if started.elapsed() > TIMEOUT / 4 && !std::mem::replace(&mut is_reported, true) {
+                super::print(&format!("waiting for {seconds} s: {failure}"));
             }
             self.poll(nodes, POLL_INTERVAL)?;
         }
-        Ok(())
     }
 
     /// Handles the next signal or exit of a child, or returns after `timeout`.
-    fn poll(&mut self, nodes: &mut Nodes, timeout: Duration) -> Result<(), End> {
+    pub(super) fn poll(&mut self, nodes: &mut Nodes, timeout: Duration) -> Result<(), End> {
         let interrupt = self.interrupts.wait(timeout);
         self.has_received_sigint |= interrupt == Some(Signal::INTERRUPT);
         if let (Some(signal), None) = (interrupt, &self.supervisor) {
             return Err(End::Interrupted(signal));
         }
-        nodes.reap()?;
+        nodes.brokers.reap()?;
+        self.space.watch();
         let Some(supervisor) = &mut self.supervisor else {
             return Ok(());
         };

@@ -1,12 +1,11 @@
 //! The demo cluster's broker processes, and queries of their metadata.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Mutex;
 
 use crate::Failure;
 use crate::demo::Printer;
-use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
+use crate::demo::broker::{self, BrokerOutput, driver_flag};
+use crate::scratch::brokers::Brokers;
 use crate::scratch::{self, Ports};
 use thalweg_client::{Connector, RetryPolicy, RoutingTable, lock};
 
@@ -14,8 +13,7 @@ use super::TOPIC;
 
 /// The demo's cluster.
 pub struct Nodes {
-    /// The running broker processes by node id. Killed and stopped nodes are removed.
-    running: Mutex<BTreeMap<u16, BrokerProcess>>,
+    running: Mutex<Brokers>,
     /// The addresses of `--peers`.
     peers: Ports,
     /// The value of `--driver`, if any.
@@ -61,7 +59,7 @@ impl Nodes {
 
     fn spawn(
         &self,
-        running: &mut BTreeMap<u16, BrokerProcess>,
+        running: &mut Brokers,
         node: u16,
         printer: Printer,
     ) -> Result<StartedNode, Failure> {
@@ -77,8 +75,7 @@ impl Nodes {
         let mut flags = Vec::from(scratch::member_flags(node, peers));
         flags.extend(scratch::SMALL_BROKER.map(str::to_owned));
         flags.extend_from_slice(&self.flags);
-        let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), driver, &flags)?;
-        running.insert(node, process);
+        let output = broker::start(running, node, &directory, driver, flags)?;
         Ok(StartedNode {
             node,
             output,
@@ -89,24 +86,15 @@ impl Nodes {
     /// Kills a node with SIGKILL and removes its data directory.
     pub fn kill(&self, node: u16) -> Result<(), Failure> {
         // Hold the lock throughout: after Ctrl-C, the process exits as soon as `stop` returns.
-        let mut running = lock(&self.running);
-        running.remove(&node).map_or(Ok(()), BrokerProcess::kill)
+        lock(&self.running).kill(node)
     }
 
     /// Kills the remaining nodes and removes their data. A controlled shutdown would only wait for
     /// a leader handover that cannot happen. Fails if a node had already exited.
     pub fn stop(&self) -> Result<(), Failure> {
-        let running = std::mem::take(&mut *lock(&self.running));
-        let mut stopped = Ok(());
-        for (node, mut process) in running {
-            let ended = process.exit_status().map_or(Ok(()), |status| {
-                Err(Failure::failed(format!(
-                    "node {node} ended by itself ({status}); see its output above"
-                )))
-            });
-            stopped = stopped.and(process.kill()).and(ended);
-        }
-        stopped
+        let mut running = lock(&self.running);
+        let reaped = running.reap();
+        running.kill_all().and(reaped)
     }
 }
 
@@ -125,7 +113,7 @@ impl StartedNode {
 
 /// Waits until all brokers know each other and `topics`, and have all replicas in sync.
 pub fn await_healthy(servers: &[String], topics: &[String]) -> Result<(), Failure> {
-    RetryPolicy::default().run(|| scratch::check_healthy(servers, topics))
+    RetryPolicy::default().run(|| scratch::check_healthy(&Connector::plaintext(), servers, topics))
 }
 
 /// The broker that leads most partitions.
