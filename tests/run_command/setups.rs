@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt;
 
 use super::*;
+use crate::support::skip;
 
 const AUTHORIZER: &str =
     "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -127,6 +128,33 @@ fn any_name_of_a_temporary_directory_works_and_nothing_is_written_beside_it() {
         assert_eq!(fs::read_dir(&directory).expect("ours").count(), 0);
         assert_eq!(runs.files(), [directory]);
     }
+}
+
+#[test]
+fn too_little_space_is_refused_at_the_start_and_reported_later() {
+    if !skip::is_root("a run on a small disk", "mount one") {
+        return;
+    }
+    let runs = Runs::new();
+    let start_on = |size: &str| {
+        let script = r#"mount -t tmpfs -o size=$0 none "$TMPDIR" && exec $THALWEG run -- sh -c '
+            echo x | $THALWEG produce t; head -c 30M /dev/zero >"$TMPDIR/other"; cat'"#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, size]);
+        start(runs.configured(command))
+    };
+
+    let (mut child, mut lines) = start_on("64m");
+    read_until(&mut lines, "need 112 MiB of free space");
+    assert_eq!(await_code(&mut child), Some(125));
+
+    let (mut child, mut lines) = start_on("120m");
+    read_until(
+        &mut lines,
+        "thalweg run: the brokers need 80 MiB of free space",
+    );
+    drop(child.stdin.take());
+    assert_eq!(await_code(&mut child), Some(0));
 }
 
 #[test]

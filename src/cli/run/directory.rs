@@ -64,7 +64,7 @@ impl Directory {
     /// Returns a name of the directory that a broker's flags take literally. They must be UTF-8,
     /// and some characters are syntax, such as the comma between two data directories.
     pub(super) fn path_for_flags(&self) -> Result<PathBuf, Failure> {
-        let is_plain = |it: char| it.is_alphanumeric() || "/._-".contains(it);
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-".contains(it);
         if self
             .path
             .to_str()

@@ -74,8 +74,12 @@ impl Login {
             fs::write(&path, text).map(|()| path).map_err(failure)
         };
         let password = uuid::Uuid::new_v4().simple();
+        // The nodes of a secured cluster refuse to start without a secret.
+        let secret = write("peer.secret", uuid::Uuid::new_v4().to_string())?;
+        let secret = secret.display();
         let server = format!(
-            "listener.name.run.sasl.enabled.mechanisms=PLAIN\n\
+            "peer.secret.file={secret}\n\
+             listener.name.run.sasl.enabled.mechanisms=PLAIN\n\
              listener.name.run.plain.sasl.jaas.config={MODULE} user_{USER}=\"{password}\";\n"
         );
         let client = format!(
