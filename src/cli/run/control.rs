@@ -1,4 +1,4 @@
-//! The Unix socket over which `thalweg fault` sends its request to `run`: one line of JSON each way.
+//! The Unix socket between `thalweg fault` and `run`, which send each other one line of JSON.
 //!
 //! The socket is in the run's private directory. A request names a partition, never a process.
 

@@ -51,14 +51,14 @@ impl Nodes {
         let overrides = options.overrides.iter();
         flags.extend(overrides.map(|(key, value)| format!("--override={key}={value}")));
         let directory = directory.path_for_flags()?;
-        let (connector, own) = match Login::create(&options.overrides, &directory)? {
+        let (connector, of_run) = match Login::create(&options.overrides, &directory)? {
             Some(login) => {
                 flags.extend(login.broker_flags);
                 (login.connector, for_run)
             }
             None => (Connector::plaintext(), &for_clients.addresses[..]),
         };
-        let servers = own.to_vec();
+        let servers = of_run.to_vec();
         Ok(Self {
             brokers: Brokers::default(),
             servers: for_clients.addresses.clone(),
@@ -89,10 +89,10 @@ impl Nodes {
     pub(super) fn start(&mut self, node: u16) -> Result<(), Failure> {
         let mut flags = self.flags.clone();
         flags.extend((self.peers.iter()).flat_map(|peers| scratch::member_flags(node, peers)));
-        let own = &self.access.servers[usize::from(node) - 1];
+        let of_run = &self.access.servers[usize::from(node) - 1];
         let listen = match self.server(node) {
-            server if server == own => server.to_owned(),
-            server => security::listeners(server, own),
+            server if server == of_run => server.to_owned(),
+            server => security::listeners(server, of_run),
         };
         let log = self.log(node);
         let launch = Launch {
