@@ -39,7 +39,6 @@ PLAIN, TRANSACTIONAL = "plain", "transactional"
 #: The pause between two bursts of a producer, which leaves the nodes their share of two cores.
 PACE_S = 0.01
 WORKLOAD, GUEST = "workload", "guest"
-SESSION_MS = 4_000
 
 
 class StormCluster(Cluster):
@@ -52,9 +51,11 @@ class StormCluster(Cluster):
 class SecuredStormCluster(Cluster):
     """A cluster as `thalweg secure init` sets it up, with short SASL sessions."""
 
+    session_ms = 4_000
+
     def __init__(self, thalweg, folder, count, options):
         super().__init__(thalweg, folder, count,
-                         [*options, "--override", f"connections.max.reauth.ms={SESSION_MS}"])
+                         [*options, "--override", f"connections.max.reauth.ms={self.session_ms}"])
         self.files = Path(folder).absolute() / "secure"
         self.admin_options = ["--command-config", self.files / "admin.properties"]
         hosts = [f"{address}:{peer.split(':')[1]}"
@@ -353,4 +354,5 @@ def main():
     print(f"{len(acknowledged)} records and {len(committed)} transactions, each read once")
 
 
-main()
+if __name__ == "__main__":
+    main()

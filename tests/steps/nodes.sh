@@ -19,11 +19,13 @@ step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 
 step disk_retention   ci        95 alone  root,python3 'small volumes are overwritten ten times, and refuse no write'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
+step soak             long     600 alone  root,python,release 'four nodes with every feature on lose and leak nothing under seeded faults'
 step build_released   ci       300 idle   root 'the broker of the last release is built'
 step upgrade          ci       120 last   root,python,java,go 'upgrade, downgrade and later growth lose nothing'
 step upgrade_clients  ci        60 last   root,python,java,go 'clients outlive the upgrade of a single node'
 step upgrade_refused  rotating 300 last   python3 'an older cluster refuses a rolling upgrade, and takes one with a full stop'
 
+after soak build_released
 after upgrade build_released
 after upgrade_clients build_released
 
@@ -177,6 +179,21 @@ try_storm() { # the seconds after which no round of faults starts, and options o
         "$TARGET/tests/thalweg" "$SCRATCH/storm" --seconds "$1" --seed "$SEED" "${@:2}" && return
     log_ends "$SCRATCH"/storm/*.log
     return 1
+}
+
+# The runner removes SCRATCH, so the folder is elsewhere, and stays after a failure.
+step_soak() {
+    local status=0 python=$CACHE/venv/bin/python folder=$TARGET/soak-$SEED
+    step_build_released && install_minio || return
+    "$python" -B -m doctest tests/nodes/soak_watch.py && rm -rf "$folder" || return 1
+    timeout -k 60 $((SOAK_SECONDS + 1500)) unshare --mount "$python" -B tests/nodes/soak.py \
+        "$TARGET/tests/thalweg" "$RELEASED_BROKER" "$MINIO/bin/minio" "$folder" \
+        --seed "$SEED" --seconds "$SOAK_SECONDS" || status=$?
+    case $status in
+        0) rm -r "$folder" ;;
+        77) skip 'needs a loop device' ;;
+        *) log_ends "$folder"/n*.log; echo "the logs and the data are in $folder"; return 1 ;;
+    esac
 }
 
 step_upgrade() {

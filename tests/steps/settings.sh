@@ -19,6 +19,7 @@ size() { # by default, with --long
 : "${SCALE_BALANCED_NODES:=$(size 0 12)}" # a node joins the clusters up to this size
 : "${STORM_SECONDS:=$(size 20 300)}"
 : "${SECURE_STORM_SECONDS:=$(size 1 300)}"
+: "${SOAK_SECONDS:=300}" # after which no further fault starts
 : "${STALLED_CONSUMERS:=$(size 400 4000)}"
 : "${MEMORY_CAPS:=$(size 256 '256 512')}"
 : "${CRASH_STATES:=$(size 1000 50000)}"
