@@ -36,6 +36,8 @@ def endure(faults: Faults, timeline: Timeline, names: list[str], seconds: int) -
     faults.load.await_acks()
     faults.load.await_readers()
     faults.suffer(faults.upgrade)
+    faults.load.increase()
+    watch.start()
     cluster.until("the mark deletes records", lambda: watch.count(DELETED) and watch.deletions)
     timeline.note(f"the disk mark is reached; node {faults.survivor} runs until the end")
     while names:
@@ -64,7 +66,6 @@ def soak(cluster: SoakCluster, timeline: Timeline, given: argparse.Namespace) ->
     load = Load(cluster, plan_topics(max(RETENTION_S_MIN, given.seconds // 4)))
     load.start()
     watch = Watch(cluster, load, timeline)
-    watch.start()
     faults = Faults(cluster, load, watch, timeline, given.seed)
     timeline.note(f"seed {given.seed}: the clients run against the earlier release")
     try:

@@ -25,6 +25,8 @@ from storm import retried
 from tiered_harness import overrides
 
 TICK_S = 0.25
+#: The earlier release is not optimised, and would take a core for the full load.
+LIGHT_TICK_S = 2.0
 TRANSACTIONS_PER_COPIER = 15
 SHARE_GROUP = "workers"
 SHARE_CONFIGS = {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": "15000"}
@@ -84,6 +86,8 @@ class Load:
                          for it in topics.all() if it is not topics.accounts}
         self.shares = Shares(topics.events)
         self.transactions = collections.Counter[str]()
+        #: The time between two bursts of a producer.
+        self.tick_s = LIGHT_TICK_S
         self.writers, self.readers = Tasks(), Tasks()
         cluster.checks += [self.writers.check, self.readers.check]
 
@@ -102,6 +106,11 @@ class Load:
         self.readers.start(partial(self.follow, "consumer", [topics.events, topics.ledger]))
         self.readers.start(self.share)
         self.readers.start(self.copy)
+
+    def increase(self) -> None:
+        """Ends the light load. The records grow from one on that is not written yet."""
+        self.tick_s = TICK_S
+        self.topics.metrics.noisy_from = self.topics.metrics.due(time.time() + LIGHT_TICK_S)
 
     def offsets(self, topic: Topic, spec: Any) -> dict[int, int]:
         """Returns the offsets of those partitions whose leaders answer."""
@@ -137,7 +146,7 @@ class Load:
         producer = Producer(self.settings | {
             "enable.idempotence": True, "compression.type": topic.codec, "linger.ms": 100,
             "delivery.timeout.ms": DEADLINE_S * 1_000, "queue.buffering.max.messages": 0})
-        while not self.writers.is_ending.wait(TICK_S):
+        while not self.writers.is_ending.wait(self.tick_s):
             due = topic.due(time.time())
             for partition, number in itertools.product(range(topic.partitions), range(sent, due)):
                 key, value = topic.record(partition, number)

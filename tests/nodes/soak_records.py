@@ -3,6 +3,7 @@
 A record's key, value and timestamp follow from its number, so no check needs a list of records.
 """
 
+import math
 import random
 import time
 from collections.abc import Callable
@@ -16,7 +17,7 @@ MIN_AGE_S = 30
 NOISE = random.Random(0).randbytes(1 << 20)
 
 
-@dataclass(frozen=True)
+@dataclass
 class Topic:
     name: str
     codec: str
@@ -30,6 +31,8 @@ class Topic:
     configs: dict[str, str]
     #: Whether markers and aborted records lie between the records. Else numbers are offsets.
     is_transactional: bool = False
+    #: Records before this number have no `noise_bytes`.
+    noisy_from: float = 0
     #: The time of record 0.
     began: float = field(default_factory=time.time)
 
@@ -41,8 +44,9 @@ class Topic:
         return int((now - self.began) * self.rate)
 
     def record(self, partition: int, number: int) -> tuple[bytes, bytes | None]:
-        start = (number * 7_919 + partition * 104_729) % (len(NOISE) - self.noise_bytes)
-        return b"%d" % number, NOISE[start:start + self.noise_bytes] + bytes(self.noise_bytes // 4)
+        size = self.noise_bytes if number >= self.noisy_from else 0
+        start = (number * 7_919 + partition * 104_729) % (len(NOISE) - size)
+        return b"%d" % number, b"%d " % partition + NOISE[start:start + size] + bytes(size // 4)
 
     def assert_intact(self, message: Any, number: int) -> None:
         place = f"{self.name}-{message.partition()} at offset {message.offset()}"
@@ -96,7 +100,7 @@ def plan_topics(retention_s: int) -> Topics:
                  "min.cleanable.dirty.ratio": "0.1", "delete.retention.ms": "60000"}
     events = Topic("events", "lz4", 4, 20, 500, retention_s, tiered)
     return Topics(
-        metrics=Topic("metrics", "zstd", 8, 28, 8_000, MIN_AGE_S, {}),
+        metrics=Topic("metrics", "zstd", 8, 28, 8_000, MIN_AGE_S, {}, noisy_from=math.inf),
         events=events,
         copies=Topic("copies", "snappy", events.partitions, events.rate, events.noise_bytes,
                      retention_s, tiered, is_transactional=True, began=events.began),

@@ -96,10 +96,8 @@ class Watch:
             self.timeline.seconds(), node, pid, int(memory_kib) / 1_024,
             len(os.listdir(f"/proc/{pid}/fd")), 100 * (1 - space.free / space.total),
             total(page, r'journal_disk_bytes\{.*kind="batches"') / MIB))
-        # What the earlier release has done proves nothing about this one.
-        if self.cluster.programs[node] == self.cluster.thalweg:
-            for name, series in COUNTERS.items():
-                self.counters[name][pid] = total(page, series)
+        for name, series in COUNTERS.items():
+            self.counters[name][pid] = total(page, series)
 
     def watch_starts(self) -> None:
         """Checks the age of records when they are deleted. At the end, all would be old enough."""

@@ -185,7 +185,8 @@ try_storm() { # the seconds after which no round of faults starts, and options o
 step_soak() {
     local status=0 python=$CACHE/venv/bin/python folder=$TARGET/soak-$SEED
     step_build_released && install_minio || return
-    "$python" -B -m doctest tests/nodes/soak_watch.py && rm -rf "$folder" || return 1
+    "$python" -B -m doctest tests/nodes/soak_watch.py &&
+        PYTHONPATH=tests/nodes "$python" -B -m unittest soak_rules && rm -rf "$folder" || return 1
     timeout -k 60 $((SOAK_SECONDS + 1500)) unshare --mount "$python" -B tests/nodes/soak.py \
         "$TARGET/tests/thalweg" "$RELEASED_BROKER" "$MINIO/bin/minio" "$folder" \
         --seed "$SEED" --seconds "$SOAK_SECONDS" || status=$?
