@@ -79,7 +79,8 @@ def soak(cluster: SoakCluster, timeline: Timeline, given: argparse.Namespace) ->
         load.writers.finish()
         is_good &= passes([checks.check_followed(load), checks.check_compacted(load),
                            checks.check_replicas(cluster), checks.check_bucket(watch),
-                           checks.check_counters(watch), checks.check_logs(cluster)])
+                           checks.check_counters(watch), checks.check_demotions(faults),
+                           checks.check_logs(cluster)])
         watch.tasks.finish()
         cluster.check()
         assert is_good, "a check has failed"

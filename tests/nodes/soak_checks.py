@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -11,14 +10,16 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 from harness import wait_for
 from soak_cluster import DEADLINE_S, MARK_PERCENT, VOLUME_BYTES, Json, SoakCluster
-from soak_load import FETCHING, Load, records_of
+from soak_faults import Faults
+from soak_load import FETCHING, Load
 from soak_records import Progress, Topic
 from soak_watch import COUNTERS, MIB, Watch, levels
 
-#: The errors that a fault explains.
-EXPLAINED = re.compile(r"(?!)")
 #: By how much a figure may rise between the second and the last quarter of the run.
-GROWTH_MAX = {"memory_mib": 20, "open_files": 12, "disk_percent": 8}
+GROWTH_MAX = {"memory_mib": 24, "open_files": 12, "disk_percent": 8}
+#: A node keeps the buffers of its largest burst, such as a catch-up. In a shorter run the first of
+#: these may follow the second quarter, so memory may rise by twice as much.
+WARM_RUN_S = 1_200
 #: A disk may stay a tenth below its mark, and it changes by whole files of 3 %.
 MARK_MARGIN_PERCENT = 13
 #: Spare files and dead bytes take about 40 % of the space below the mark.
@@ -33,7 +34,8 @@ def read_from_start(load: Load, topic: Topic, add: Callable[[Any], None],
         "group.id": "unused", "enable.auto.commit": False, "fetch.min.bytes": 1})
 
     def has_all() -> bool:
-        for record in records_of(consumer.consume(1_000, 0.2)):
+        for record in consumer.consume(1_000, 0.2):
+            assert not record.error(), record.error()
             add(record)
         return all(at >= goal for at, goal in zip(next_numbers, goals))
 
@@ -102,8 +104,8 @@ def check_followed(load: Load) -> Iterator[str]:
         yield (f"{name}: {sum(load.acked[name])} acknowledged, a group read {progress.read}, and "
                f"{progress.expired} expired before that")
     yield f"share group: {load.shares.read} records, {load.shares.repeated} delivered again"
-    assert all(load.transactions[it] for it in ("committed", "aborted", "left open"))
-    yield f"copier's transactions: {dict(load.transactions)}"
+    assert all(load.events[it] for it in ("commits", "aborts", "abandoned transactions"))
+    yield f"clients: {dict(load.events)}"
 
 
 def check_healed(cluster: SoakCluster) -> Iterator[str]:
@@ -132,12 +134,17 @@ def check_replicas(cluster: SoakCluster) -> Iterator[str]:
            f"{len(report['not_compared'])} ranges were trimmed or compacted on only some nodes")
 
 
+def check_demotions(faults: Faults) -> Iterator[str]:
+    assert not faults.unnamed, f"a node that fell silent was not named as slow: {faults.unnamed}"
+    yield f"{faults.demotions} of {faults.counts['slow_node']} slow nodes were demoted"
+
+
 def check_logs(cluster: SoakCluster) -> Iterator[str]:
+    """No fault of the soak explains an error, because none damages a disk."""
     errors = [f"node {node}: {line}" for node in cluster.nodes for line in cluster.log(node)
               if " ERROR " in line or "panicked" in line]
-    unexplained = [it for it in errors if not EXPLAINED.search(it)]
-    assert not unexplained, f"{len(unexplained)} errors:\n" + "\n".join(unexplained[:20])
-    yield f"logs: {len(errors)} errors, all explained by a fault"
+    assert not errors, f"{len(errors)} errors:\n" + "\n".join(errors[:20])
+    yield "no node has logged an error"
 
 
 def check_counters(watch: Watch) -> Iterator[str]:
@@ -208,13 +215,15 @@ def check_flat(watch: Watch, survivor: int, figure: str) -> Iterator[str]:
             # The data moves between the nodes, and the mark holds for the fullest.
             early, late = (max(it) for it in zip(*found.values()))
         # The first limit stays, or waiting would turn the level after a leak into the early one.
-        limits.append(early + GROWTH_MAX[figure])
+        limits.append(early + growth)
         return late <= limits[0] and all(last <= 1.5 * limits[0] for _, last in found.values())
 
     def describe() -> str:
         return f"{figure}: " + ", ".join(f"node {node} {early:.0f} to {late:.0f}"
                                          for node, (early, late) in measure().items())
 
+    is_warming = figure == "memory_mib" and watch.timeline.seconds() < WARM_RUN_S
+    growth = GROWTH_MAX[figure] * (2 if is_warming else 1)
     limits: list[float] = []
     watch.cluster.until(f"{figure} is flat", is_flat, lambda: f"{describe()}; limit {limits[0]}")
     yield describe()

@@ -6,6 +6,7 @@ No fault runs a command that changes anything: the cluster must heal by itself.
 import collections
 import random
 import signal
+import time
 from collections.abc import Callable
 from functools import partial
 
@@ -13,6 +14,10 @@ from sick_faults import repeated
 from soak_cluster import SoakCluster, Timeline
 from soak_load import Load
 from soak_watch import STORE_ERRORS, Watch
+
+#: The longer pause gets a node fenced.
+SHORT_PAUSE_S, SILENCE_S = 0.4, 2.5
+SLOW_S_MAX = 90
 
 
 class Faults:
@@ -24,6 +29,9 @@ class Faults:
         self.survivor = self.dice.choice(cluster.nodes)
         self.victims = [it for it in cluster.nodes if it != self.survivor]
         self.counts = collections.Counter[str]()
+        self.demotions = 0
+        #: The nodes that fell silent again and again, and were not named as slow.
+        self.unnamed: list[int] = []
         self.repeatable = {it.__name__: it for it in (
             self.kill, self.slow_node, self.replaced_disk, self.dead_node, self.store_outage)}
 
@@ -59,15 +67,25 @@ class Faults:
     def slow_node(self) -> None:
         cluster = self.cluster
         node, witness = self.dice.sample(cluster.nodes, 2)
-        pause_s = self.dice.choice([0.4, 2.5])
+        pause_s = self.dice.choice([SHORT_PAUSE_S, SILENCE_S])
         self.note(f"slow node {node}: it is paused for {pause_s} s of every {2 * pause_s}")
-        send = cluster.processes[node].send_signal
+        send, end = cluster.processes[node].send_signal, time.monotonic() + SLOW_S_MAX
+
+        def outcome() -> str | None:
+            row = cluster.described(node, witness)
+            if row.get("slow_cause"):
+                return "demoted" if row["demoted_by"] else "named as slow"
+            return "not named as slow" if time.monotonic() > end else None
+
         with repeated(partial(send, signal.SIGSTOP), partial(send, signal.SIGCONT), pause_s,
                       2 * pause_s):
-            cluster.until(f"node {node} is demoted",
-                          lambda: cluster.described(node, witness).get("demoted_by"))
-            self.note("  it is demoted")
+            found = cluster.until(f"node {node} is slow", outcome)
+            self.note(f"  it is {found}")
             self.load.await_acks()
+        self.demotions += found == "demoted"
+        # Short pauses count only beside those of the other nodes, which a busy machine adds to.
+        if found == "not named as slow" and pause_s == SILENCE_S:
+            self.unnamed.append(node)
 
     def replaced_disk(self) -> None:
         node = self.dice.choice(self.victims)

@@ -10,7 +10,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -33,6 +40,7 @@ SHARE_CONFIGS = {"share.auto.offset.reset": "earliest", "share.record.lock.durat
 FETCHING = {"auto.offset.reset": "earliest", "isolation.level": "read_committed",
             "fetch.min.bytes": 1 << 20, "queued.max.messages.kbytes": 16_384,
             "fetch.queue.backoff.ms": 100, "check.crcs": True}
+DAMAGE = {KafkaError.INVALID_MSG, KafkaError._BAD_MSG, KafkaError._BAD_COMPRESSION}
 LOG = logging.getLogger("clients")
 
 
@@ -66,11 +74,16 @@ class Tasks:
 
 
 def records_of(messages: Any) -> list[Any]:
-    """Logs the errors among `messages`. A record that one of them hides is missed later."""
+    """Returns `messages`, or raises an error among them that a new client may get past."""
     for error in filter(None, (it.error() for it in messages)):
-        LOG.warning("a reader got %s", error)
-        assert not error.fatal(), error
-    return [it for it in messages if not it.error()]
+        assert not error.fatal() and error.code() not in DAMAGE, error
+        raise KafkaException(error)
+    return list(messages)
+
+
+def ends_of(records: list[Any]) -> list[TopicPartition]:
+    ends = {(it.topic(), it.partition()): it.offset() + 1 for it in records}
+    return [TopicPartition(*place, end) for place, end in ends.items()]
 
 
 class Load:
@@ -85,7 +98,7 @@ class Load:
         self.followed = {it.name: Progress(it, self.log_start)
                          for it in topics.all() if it is not topics.accounts}
         self.shares = Shares(topics.events)
-        self.transactions = collections.Counter[str]()
+        self.events = collections.Counter[str]()
         #: The time between two bursts of a producer.
         self.tick_s = LIGHT_TICK_S
         self.writers, self.readers = Tasks(), Tasks()
@@ -158,20 +171,35 @@ class Load:
         assert producer.flush(DEADLINE_S) == 0 and acked == [sent] * topic.partitions, topic.name
 
     def follow(self, protocol: str, topics: list[Topic]) -> None:
-        consumer = Consumer(self.settings | FETCHING
-                            | {"group.id": protocol, "group.protocol": protocol})
-        with contextlib.closing(consumer):
-            consumer.subscribe([it.name for it in topics])
-            while not self.readers.is_ending.is_set():
-                for record in records_of(consumer.consume(1_000, 2 * TICK_S)):
-                    self.followed[record.topic()].add(record)
+        """Replaces its consumer after an error: librdkafka gives up on a failed OffsetFetch."""
+        settings = self.settings | FETCHING | {
+            "group.id": protocol, "group.protocol": protocol, "enable.auto.offset.store": False}
+        while not self.readers.is_ending.is_set():
+            with contextlib.closing(Consumer(settings)) as consumer:
+                consumer.subscribe([it.name for it in topics])
+                try:
+                    while not self.readers.is_ending.is_set():
+                        self.follow_once(consumer)
+                except KafkaException as failure:
+                    LOG.warning("the group %s got %s", protocol, failure)
+                    self.events["replaced group members"] += 1
+
+    def follow_once(self, consumer: Consumer) -> None:
+        records = records_of(consumer.consume(1_000, 2 * TICK_S))
+        for record in records:
+            self.followed[record.topic()].add(record)
+        if records:
+            # This fails for partitions that a rebalance has revoked.
+            with contextlib.suppress(KafkaException):
+                consumer.store_offsets(offsets=ends_of(records))
 
     def share(self) -> None:
         with ShareConsumer(self.settings | {"group.id": SHARE_GROUP}) as member:
             member.subscribe([self.topics.events.name])
             while not self.readers.is_ending.wait(TICK_S / 2):
                 try:
-                    records = records_of(member.poll(1))
+                    # The next poll accepts all records, also those that came with an error.
+                    records = [it for it in member.poll(1) if not it.error()]
                     for record in records:
                         self.shares.add(record)
                     results = member.commit_sync(10) if records else {}
@@ -203,7 +231,7 @@ class Load:
                 LOG.warning("the copier got %s", failure)
                 # A fault may abort a transaction, but nothing may fence the only copier.
                 assert not failure.args[0].fatal(), f"the copier got {failure}"
-                self.transactions["failed"] += 1
+                self.events["failed copiers"] += 1
             finally:
                 consumer.close()
                 producer.purge()
@@ -218,17 +246,15 @@ class Load:
             for it in records:
                 producer.produce(self.topics.copies.name, it.value(), it.key(),
                                  partition=it.partition(), timestamp=it.timestamp()[1])
-            ends = {it.partition(): TopicPartition(it.topic(), it.partition(), it.offset() + 1)
-                    for it in records}
-            retried(partial(producer.send_offsets_to_transaction, list(ends.values()),
+            retried(partial(producer.send_offsets_to_transaction, ends_of(records),
                             consumer.consumer_group_metadata()))
             if left > 0:
                 retried(producer.commit_transaction)
-                self.transactions["committed"] += 1
+                self.events["commits"] += 1
         producer.flush(DEADLINE_S)
         if aborts:
             retried(producer.abort_transaction)
-        self.transactions["aborted" if aborts else "left open"] += 1
+        self.events["aborts" if aborts else "abandoned transactions"] += 1
 
     def await_acks(self) -> None:
         """Waits until every partition has acknowledged a record that is written from now on."""
