@@ -115,5 +115,6 @@ class SoakCluster(TieredCluster, SecuredStormCluster):
         return next((it for it in rows if it["id"] == node * 1_000), {})
 
     def client_settings(self) -> Json:
+        # Without the last key, librdkafka can deadlock; see src/docs/compatibility.md.
         return {**self.login_settings("admin"), "bootstrap.servers": self.servers, "log_level": 4,
-                "reconnect.backoff.max.ms": 1_000}
+                "reconnect.backoff.max.ms": 1_000, "metadata.recovery.strategy": "none"}

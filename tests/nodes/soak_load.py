@@ -220,7 +220,7 @@ class Load:
                 return
             producer = Producer(self.settings | {
                 "transactional.id": "copier", "compression.type": self.topics.copies.codec,
-                "transaction.timeout.ms": DEADLINE_S * 1_000})
+                "transaction.timeout.ms": DEADLINE_S * 1_000, "socket.timeout.ms": 10_000})
             consumer = Consumer(self.settings | FETCHING
                                 | {"group.id": "copier", "enable.auto.commit": False})
             try:
@@ -246,8 +246,9 @@ class Load:
             for it in records:
                 producer.produce(self.topics.copies.name, it.value(), it.key(),
                                  partition=it.partition(), timestamp=it.timestamp()[1])
-            retried(partial(producer.send_offsets_to_transaction, ends_of(records),
-                            consumer.consumer_group_metadata()))
+            # librdkafka can hang here after a crash of the coordinator, and needs a restart then.
+            producer.send_offsets_to_transaction(ends_of(records),
+                                                 consumer.consumer_group_metadata(), 30)
             if left > 0:
                 retried(producer.commit_transaction)
                 self.events["commits"] += 1
