@@ -21,6 +21,12 @@ impl Metadata {
         self.successor(set).is_some() && self.waits_for_leader(set)
     }
 
+    /// Returns true if the set's leader has no reason to hand over but a preferred replica.
+    pub fn may_keep_leader(&self, set: &ReplicaSet) -> bool {
+        let must_go = |leader| self.is_leaving(leader) || self.is_demoted(leader);
+        set.moving.is_none() && !set.leader.is_some_and(must_go)
+    }
+
     /// Returns true if a planned leader change of the set needs its leader's request.
     pub(super) fn waits_for_leader(&self, set: &ReplicaSet) -> bool {
         self.set_load(set.id) > 0

@@ -71,6 +71,31 @@ fn numbers_on_disk(cluster: &mut Cluster, node: usize) -> Vec<i32> {
 }
 
 #[test]
+fn a_node_that_returns_at_once_leads_again_only_after_two_seconds() {
+    for is_clean in [true, false] {
+        let (mut cluster, leader, _) = start(7);
+        let witness = (leader + 1) % NODES;
+        let leads = |it: &mut Cluster| it.leader(witness, "t", 0).map(|it| it == leader);
+
+        match is_clean {
+            true => cluster.stop(leader),
+            false => cluster.kill(leader),
+        }
+        cluster.until("another node leads", |it| leads(it) == Some(false));
+        let changed = cluster.net.now();
+        cluster.until("it exits", |it| !it.is_up(leader));
+        cluster.boot(leader);
+        cluster.until("it leads again", |it| leads(it) == Some(true));
+
+        let away = cluster.net.now().since(changed);
+        assert!(
+            (Span::millis(1_950)..Span::seconds(4)).contains(&away),
+            "{away:?}"
+        );
+    }
+}
+
+#[test]
 fn a_busy_producer_follows_the_leader_hint_without_a_gap_or_a_duplicate() {
     for seed in 0..5 {
         let (mut cluster, leader, end) = start(seed);
