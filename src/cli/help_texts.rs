@@ -18,8 +18,8 @@ Examples:
   thalweg fault pause --leader-of orders:0 --for 30s
 
 The command returns when the node is dead, paused or slow, or after a restart when it serves again.
-It first ends an earlier fault, and waits until the cluster is healthy. It exits with 75 if that
-takes a minute, and with 1 if the partition does not exist.
+It first ends an earlier fault that has had its 5 s, and waits until the cluster is healthy. It
+exits with 75 if that takes a minute, and with 1 if the partition does not exist.
 
 The JSON has fault, topic, partition, duration_ms, and the leader's node, broker_id and address.";
 

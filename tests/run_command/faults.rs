@@ -118,6 +118,23 @@ fn each_fault_is_in_effect_when_the_command_returns_and_ends_the_one_before() {
 }
 
 #[test]
+fn parallel_requests_do_not_end_each_others_faults() {
+    let mut shell = Shell::start("--topic t:1");
+    let fault = "$THALWEG fault pause --leader-of t:0 --for 1s";
+
+    shell.must(&format!("{fault} & {fault}; wait"));
+
+    let seconds_at = |action: &str| -> f64 {
+        let line = shell.reports.iter().find(|it| it.contains(action));
+        let word = line.and_then(|it| it.split(' ').nth(2));
+        word.expect("it is reported").parse().expect("seconds")
+    };
+    let lasted = seconds_at("resumed") - seconds_at("paused");
+    assert!(lasted > 0.85, "{:?}", shell.reports);
+    shell.end();
+}
+
+#[test]
 fn a_fault_ends_by_itself_after_its_duration() {
     let mut shell = Shell::start("--topic t:1");
     for (fault, state, end) in [

@@ -8,12 +8,12 @@ use clap::Args;
 use serde_json::Value;
 
 use super::control::{self, Request};
+use super::faults::ASSURED_LENGTH;
 use super::flags::{FaultKind, parse_interval};
 use super::leaders::Partition;
 use crate::arguments::Output;
 use crate::{Failure, print_line};
 
-const DEFAULT_LENGTH: Duration = Duration::from_secs(5);
 /// The wait after which the command says what it waits for.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 /// Longer than one wait of `run`, whose error names the cause.
@@ -28,7 +28,7 @@ pub struct Fault {
     /// The partition whose current leader gets the fault.
     #[arg(long, value_name = "TOPIC:PARTITION", value_parser = Partition::parse)]
     leader_of: Partition,
-    /// How long the node stays killed, paused or slow, unless another fault is requested earlier
+    /// How long the node stays killed, paused or slow; after 5 s, another fault can end it
     /// [default: 5s].
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_interval)]
     length: Option<Duration>,
@@ -45,7 +45,7 @@ pub fn fault(options: &Fault) -> Result<u8, Failure> {
             return Err(Failure::usage(message));
         }
         (FaultKind::Restart, None) => Duration::ZERO,
-        (_, length) => length.unwrap_or(DEFAULT_LENGTH),
+        (_, length) => length.unwrap_or(ASSURED_LENGTH),
     };
     let Some(directory) = std::env::var_os(control::VARIABLE).filter(|it| !it.is_empty()) else {
         return Err(Failure::usage(format!(
@@ -87,7 +87,7 @@ fn call(directory: &Path, request: &Request) -> io::Result<Result<Value, Failure
     let stream = control::send(directory, request)?;
     match control::receive(&stream, NOTICE_AFTER) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            eprintln!("thalweg: waiting for the cluster to recover, or for the node to restart");
+            eprintln!("thalweg: waiting for an earlier fault, a healthy cluster or the restart");
             control::receive(&stream, TIMEOUT - NOTICE_AFTER)
         }
         received => received,

@@ -1,8 +1,8 @@
 //! Injects the faults of `run --fault`, and those that `thalweg fault` requests.
 //!
 //! The next fault waits until the cluster is healthy again, so only one node is affected at a time,
-//! and a correct client must not lose a record. A request ends the current fault early, so its wait
-//! does not depend on the length of that fault.
+//! and a correct client must not lose a record. A request ends a long fault early, so its wait does
+//! not depend on the length of that fault.
 
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
@@ -26,6 +26,10 @@ const KILLED_FOR: Duration = Duration::from_millis(500);
 const SLOW_STOPPED_FOR: Duration = Duration::from_millis(100);
 const SLOW_RUNNING_FOR: Duration = Duration::from_millis(20);
 
+/// The default length of a requested fault, which no later request cuts short. Tests that run in
+/// parallel would otherwise end each other's faults, and pass without meeting any.
+pub(super) const ASSURED_LENGTH: Duration = Duration::from_secs(5);
+
 /// The settings of `--fault`.
 #[derive(Clone, Copy)]
 struct Schedule {
@@ -41,6 +45,8 @@ pub(super) struct Injector<'a> {
     calls: Receiver<Call>,
     /// The request that has ended a wait, and is served next.
     next_call: Option<Call>,
+    /// Until when further requests wait.
+    assured_until: Instant,
     /// Whether the cluster has not been seen healthy since the last fault.
     is_recovering: bool,
     /// When the command started.
@@ -68,6 +74,7 @@ impl<'a> Injector<'a> {
             random: Random::with_seed(seed),
             calls,
             next_call: None,
+            assured_until: Instant::now(),
             is_recovering: false,
             started: Instant::now(),
             injected: 0,
@@ -138,6 +145,7 @@ impl<'a> Injector<'a> {
         self.begin(request.kind, &leader)?;
         if request.kind != FaultKind::Restart {
             call.respond(Ok(response));
+            self.assured_until = Instant::now() + request.length.min(ASSURED_LENGTH);
             return self.end_after(request.length, request.kind, leader.node);
         }
         self.end_after(Duration::ZERO, request.kind, leader.node)?;
@@ -217,7 +225,9 @@ impl<'a> Injector<'a> {
     fn sleep_until_call(&mut self, length: Duration) -> Result<(), End> {
         let started = Instant::now();
         while let Some(left) = length.checked_sub(started.elapsed()) {
-            self.next_call = self.next_call.take().or_else(|| self.calls.try_recv().ok());
+            if self.next_call.is_none() && Instant::now() >= self.assured_until {
+                self.next_call = self.calls.try_recv().ok();
+            }
             if self.next_call.is_some() {
                 break;
             }

@@ -118,7 +118,13 @@ fn parse_topics(text: &str) -> Result<TopicList, String> {
         1 => ":-1",
         _ => "",
     };
-    declared_topics::parse_with(&format!("{text}{omitted}"), without_unit).map(TopicList)
+    let parsed = declared_topics::parse_with(&format!("{text}{omitted}"), without_unit);
+    parsed
+        .map(TopicList)
+        .map_err(|why| match text.contains(',') {
+            true => format!("{why}; for the short forms, repeat --topic"),
+            false => why,
+        })
 }
 
 fn parse_override(text: &str) -> Result<(String, String), String> {
