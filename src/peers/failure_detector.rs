@@ -48,6 +48,9 @@ pub struct Contact {
     /// Whether `link` itself has been silent, or has answered no ping, for a session. A wrong MTU
     /// can block it in one direction, while heartbeats still arrive.
     pub(crate) is_link_blocked: bool,
+    /// When its records connection last timed out although its control connection worked. One of
+    /// the two nodes then loses large packets.
+    pub records_blocked_at: Option<Ticks>,
     /// Whether the last link was closed by the silence timeout.
     pub(crate) fell_silent: bool,
     /// The send time of the latest ping that the peer answered on this link, or 0 if none.
@@ -101,6 +104,14 @@ impl Contact {
     fn has_replaced(&self, process: u64, now: Ticks) -> bool {
         let is_sure = self.is_restart || now.since(self.first_seen) >= INCARNATION_WAIT;
         self.link.is_some() && self.process != process && is_sure
+    }
+
+    /// Notes that one of its connections is being closed, because nothing has arrived on it.
+    pub(crate) fn on_silent_connection(&mut self, id: ConnectionId, now: Ticks) {
+        self.fell_silent = true;
+        if self.link.is_some_and(|control| control != id) && !self.is_silent(now) {
+            self.records_blocked_at = Some(now);
+        }
     }
 
     /// Judges the registered incarnation `process`, for a controller active since `leads_since`.

@@ -38,9 +38,7 @@ impl Peers {
         for (node, id, last_received) in linked {
             self.check_link(node, id, now);
             if now.since(last_received) >= LINK_SILENCE_MAX {
-                self.contacts
-                    .entry(node)
-                    .and_modify(|it| it.fell_silent = true);
+                (self.contacts.entry(node)).and_modify(|it| it.on_silent_connection(id, now));
                 self.end(id);
             } else if is_due {
                 self.send_heartbeat(id, now);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use thalweg_admin::InForce;
 use thalweg_admin::replicas::{PlacementContext, count};
 use thalweg_base::condition::SlowCause;
-use thalweg_base::liveness::FENCING_DELAY_MAX;
+use thalweg_base::liveness::{FENCING_DELAY_MAX, LINK_SILENCE_MAX};
 use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 use thalweg_cluster::growth::{Follower, STEADY};
 use thalweg_cluster::lineage::with_incarnation;
@@ -234,7 +234,7 @@ impl Shard {
         finish_roster_changes(quorum, &mut cluster.peers, now.ticks);
         let fences = fences(cluster, &mut self.metadata.timeouts, quorum, now);
         let (metadata, node) = (quorum.metadata(), self.config.node);
-        if is_unfit(metadata, node) {
+        if is_unfit(metadata, node) || may_lose_large_packets(cluster, now.ticks) {
             hand_over_if_due(cluster, quorum, now.ticks);
         }
         let Some(fences) = fences else {
@@ -461,6 +461,14 @@ fn is_unfit(metadata: &Metadata, node: NodeId) -> bool {
     metadata.is_slow(node) || metadata.is_demoted(node)
 }
 
+/// Returns true if records from a peer have just stopped arriving, since this node is the
+/// controller. If the fault is its own, its larger changes would not reach the other nodes either.
+fn may_lose_large_packets(cluster: &ClusterState, now: Ticks) -> bool {
+    let times = (cluster.peers.contacts()).filter_map(|it| it.1.records_blocked_at);
+    let has_led = |at: Ticks| (cluster.leads_since).is_some_and(|it| at > it + LINK_SILENCE_MAX);
+    (times.max()).is_some_and(|at| has_led(at) && now.since(at) < HAND_OVER_INTERVAL)
+}
+
 /// Returns the voter that should be the next controller: a healthy one with the longest log.
 fn best_successor(peers: &Peers, quorum: &QuorumLog, now: Ticks) -> Option<NodeId> {
     let metadata = quorum.metadata();
@@ -469,8 +477,10 @@ fn best_successor(peers: &Peers, quorum: &QuorumLog, now: Ticks) -> Option<NodeI
         |it: &NodeId| metadata.is_live(*it) && peers.contact(*it).is_some_and(is_responsive);
     let voters = quorum.voters().voters.iter().copied().filter(can_lead);
     voters.max_by_key(|it| {
+        let blocked_at = peers.contact(*it).and_then(|it| it.records_blocked_at);
         (
             !is_unfit(metadata, *it),
+            blocked_at.is_none_or(|at| now.since(at) >= HAND_OVER_INTERVAL),
             quorum.match_index(*it),
             Reverse(*it),
         )
