@@ -29,6 +29,11 @@ pub struct SmokeArguments {
     thalweg_bin: Option<PathBuf>,
 }
 
+/// This command starts no JVM and no cluster.
+fn needs_only_a_broker(preset: &Preset) -> bool {
+    !is_java_preset(preset.name) && preset.deployment().is_none()
+}
+
 impl SmokeArguments {
     pub fn run(self) -> Result<(), String> {
         let connector = match self.broker {
@@ -58,9 +63,7 @@ impl SmokeArguments {
         let address = running.ok_or("name a broker or a data directory")?;
         let mut failed = 0;
         let mut shown = None;
-        // This command needs no JVM, and has one broker.
-        let is_run = |it: &&Preset| !is_java_preset(it.name) && it.deployment().is_none();
-        let presets = || PRESETS.iter().filter(is_run);
+        let presets = || PRESETS.iter().filter(|it| needs_only_a_broker(it));
         for preset in presets() {
             match run_preset(preset, address, &connector, true) {
                 Ok(report) if report.is_valid() => {

@@ -177,8 +177,8 @@ impl Evidence<'_> {
     /// Returns whether other disks have queues too, and this one has written clearly more than
     /// each. The only node of a rack has every partition, so its queue is then far the longest.
     fn is_busiest_in_overload(&self) -> bool {
-        let own = self.recent.iter().filter(|it| it.1 == self.node);
-        let highest = own.map(|it| it.2.write_rate).max().unwrap_or(0);
+        let reports = self.recent.iter().filter(|it| it.1 == self.node);
+        let highest = reports.map(|it| it.2.write_rate).max().unwrap_or(0);
         self.compared().any(|it| it.disk_delay >= DISK_DELAY_MIN)
             && (self.compared()).all(|it| it.write_rate < highest - highest / 8)
     }
@@ -224,9 +224,17 @@ impl Evidence<'_> {
     fn is_well(&self, fresh: &[(NodeId, &LatencyReport)]) -> bool {
         let reported = self.reported;
         let has_cause = reported.paused_ms >= NOISE_MS || reported.disk_delay >= DISK_DELAY_MIN / 3;
-        let mut times = self.others.iter().map(|it| it.1.of(self.node));
-        let is_late =
-            |it: PeerTimes| it.late_ms >= NOISE_MS && (has_cause || it.link_ms >= NOISE_MS);
-        fresh.len() > 1 && reported.late_ms < NOISE_MS && !times.any(is_late)
+        let is_late = |(_, report): &(NodeId, &LatencyReport)| {
+            // While all nodes are short of CPU, each of them is late now and then.
+            let peers = report
+                .peers
+                .iter()
+                .filter(|it| !self.metadata.is_slow(*it.0));
+            let usual_ms = peers.map(|it| it.1.late_ms).max().unwrap_or(0);
+            let times = report.of(self.node);
+            let is_explained = has_cause || times.link_ms >= NOISE_MS;
+            times.flaps || times.late_ms >= NOISE_MS + 2 * usual_ms && is_explained
+        };
+        fresh.len() > 1 && reported.late_ms < NOISE_MS && !self.others.iter().any(is_late)
     }
 }

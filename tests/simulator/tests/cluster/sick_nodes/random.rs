@@ -257,14 +257,14 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 #[test]
 fn commit_latency_recovers_in_the_hardest_known_runs() {
     // Lossy leaders whose followers lose few pings, or whose backlog is long; pauses that the pings
-    // miss; a distant controller with a narrow disk.
-    for seed in [70_210, 80_112, 80_053, 80_171, 80_216] {
+    // miss; a distant controller with a narrow disk; a controller with a wrong MTU that only follows.
+    for seed in [70_210, 80_112, 80_053, 80_171, 80_216, 940_029] {
         one_sick_node(seed, &[]);
     }
 }
 
 #[test]
-fn a_flapping_node_is_demoted_although_all_nodes_are_short_of_cpu() {
+fn a_flapping_node_is_demoted_and_taken_back_although_all_nodes_are_short_of_cpu() {
     check_seeds(2, |seed| {
         let mut run = Run::draw(seed, &[]);
         let (sick, load) = (run.pick_replica(), &mut run.load);
@@ -277,11 +277,15 @@ fn a_flapping_node_is_demoted_although_all_nodes_are_short_of_cpu() {
         }
         load.run_for(Span::seconds(5));
         assert!(load.named.is_empty(), "named: {:?}", load.named);
+        let usual = load.cluster.net.world(sick).throttle;
 
         (load.cluster).sicken(sick, Sickness::Flapping, |_| LinkSpeed::default());
         load.run_for(Span::seconds(10));
 
         assert_eq!(Vec::from_iter(&load.named), [&sick]);
+        load.cluster.net.world(sick).throttle = usual;
+        let is_back = |it: &mut Load| it.cluster.named_nodes().is_empty();
+        load.until("it is taken back", Span::seconds(45), is_back);
     });
 }
 
