@@ -9,7 +9,8 @@ import json
 import sys
 import time
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka import (Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException,
+                             TopicPartition)
 from confluent_kafka.admin import (AclBindingFilter, AclOperation, AclPermissionType, AdminClient,
                                    AlterConfigOpType, ConfigEntry, ConfigResource,
                                    ResourcePatternType, ResourceType)
@@ -32,11 +33,24 @@ def consumer_of(bootstrap, group):
     )
 
 
+def watermarks(consumer, place):
+    """librdkafka does not repeat this request when a preferred replica has taken over."""
+    until = time.monotonic() + PATIENCE
+    while True:
+        try:
+            return consumer.get_watermark_offsets(place, timeout=PATIENCE)
+        except KafkaException as error:
+            has_moved = error.args[0].code() == KafkaError.NOT_LEADER_FOR_PARTITION
+            if not has_moved or time.monotonic() > until:
+                raise
+            consumer.list_topics(place.topic, timeout=PATIENCE)
+
+
 def read(consumer, topic, partition):
     """First offset, end, count of records, a digest over all that a record holds, and the offset of
     the first that there is."""
     place = TopicPartition(topic, partition)
-    first, end = consumer.get_watermark_offsets(place, timeout=PATIENCE)
+    first, end = watermarks(consumer, place)
     digest, count, lowest = hashlib.sha256(), 0, None
     consumer.assign([TopicPartition(topic, partition, first)])
     while first < end:

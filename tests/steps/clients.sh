@@ -6,6 +6,7 @@ step weekend      rotating  60 shared faketime,kcat 'retention resumes after two
 step kcat         default   60 shared kcat,python 'kcat produces and consumes 100,000 records'
 step confluent    ci        60 shared python 'confluent-kafka: headers, timestamps, idempotence'
 step kept_data    ci       120 shared python,zstd 'data directories of earlier versions are read whole'
+step kept_metadata ci       40 shared python,zstd 'a stored cluster keeps its demotion and the width of a topic'
 step kept_sorted  rotating 280 shared python,zstd 'those directories are read whole after their segments are sorted'
 step groups       ci        90 shared python,java,go 'members of both group protocols join, leave and die'
 step java         ci        90 shared java 'the Java client: topics, produce, consume, groups'
@@ -56,7 +57,16 @@ step_kept_data() {
         kept_release $kept/release-c433d6c &&
         kept_single $kept/release-c433d6c/sorted.{tar.zst,json} &&
         BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \
-            kept_single $kept/release-c433d6c/tiered.{tar.zst,json}
+            kept_single $kept/release-c433d6c/tiered.{tar.zst,json} &&
+        BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \
+            kept_single $kept/{metadata-17/tiered.tar.zst,release-c433d6c/tiered.json}
+}
+
+step_kept_metadata() {
+    local python=$CACHE/venv/bin/python kept=tests/fixtures
+    unpack_kept $kept/metadata-17/three.tar.zst &&
+        "$python" -B tests/nodes/kept_metadata.py "$TARGET/tests/thalweg" "$SCRATCH/data" \
+            "$python" tests/clients/kept_data.py {} $kept/release-c433d6c/three.json
 }
 
 step_kept_sorted() { SORTS_KEPT=1 step_kept_data; }

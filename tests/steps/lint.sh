@@ -20,7 +20,7 @@ step_format() {
 
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     tests/nodes/{dead_node,mixed_calls,run_faults,upgrade_refused}.py tests/clients/test_failover.py
-    tests/clients/pipeline.py tests/nodes/slow_{clients,pipelines}.py
+    tests/clients/pipeline.py tests/nodes/slow_{clients,pipelines}.py tests/nodes/kept_metadata.py
     loadgen/cross_check_pipeline.py benches/tail_causes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{benchmarker,beside_mirror,feature_times,kafka_nodes}.py tests/nodes/mirror_*.py

@@ -257,7 +257,7 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 #[test]
 fn commit_latency_recovers_in_the_hardest_known_runs() {
     // Lossy leaders whose followers lose few pings, or whose backlog is long; pauses that the pings
-    // miss; a distant controller with a narrow disk; a controller with a wrong MTU that only follows.
+    // miss; a distant controller with a narrow disk; one with a wrong MTU that only follows.
     for seed in [70_210, 80_112, 80_053, 80_171, 80_216, 940_029] {
         one_sick_node(seed, &[]);
     }
