@@ -22,6 +22,9 @@ const DELAY_SECONDS_MIN: f64 = 0.1;
 const SECONDS_MIN: f64 = 8.0;
 /// The fewest records a second for which a hot partition matters.
 const RECORDS_PER_SECOND_MIN: f64 = 20.0;
+/// The most of a flushing producer's time between requests that is taken for their way, and not
+/// for the application.
+const WAYS_SHARE_MAX: f64 = 0.75;
 /// What franz-go sends to a partition before it picks another for records without keys (KIP-794).
 /// Java sends a quarter of it.
 const STICKY_BYTES: f64 = 65_536.0;
@@ -133,11 +136,10 @@ fn flush_per_record(client: &ClientSum) -> Option<Finding> {
     let excess = recent[Count::DependentProduces] as f64 / compared - 0.5;
     let depends = excess >= (2.0 / compared.sqrt()).max(0.06);
     (seconds >= SECONDS_MIN && waits && is_serial && depends).then(|| {
-        // The rest of a round is the response's way back and the application's own work, which the
-        // broker cannot tell apart. Half of it counts, up to the time of the way here.
-        let way = age.unwrap_or(0.0);
-        let rest = 1.0 / per_second - ack - way;
-        let delay = ack + way + (rest / 2.0).clamp(0.0, way);
+        // Beyond `ack`, a round has both ways and the application's own work, which the broker
+        // cannot tell apart. An age can be a millisecond too high, so the round limits it.
+        let (way, rest) = (age.unwrap_or(0.0), (1.0 / per_second - ack).max(0.0));
+        let delay = ack + (2.0 * way).min(WAYS_SHARE_MAX * rest);
         let message = format!(
             "The producer waits {} for each record before it sends the next, which limits it to \
              {per_second:.0} a second: do not call flush() or get() after each record.",

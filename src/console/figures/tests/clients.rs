@@ -71,7 +71,7 @@ fn each_mistake_of_a_client_has_one_sentence_with_its_figure() {
          linger.ms, unless the application collects them for that long.",
         "Records wait 250 ms in the broker, because each fetch waits up to 500 ms for 1000000 \
          bytes: lower fetch.min.bytes.",
-        "The producer waits 3.2 ms for each record before it sends the next, which limits it to \
+        "The producer waits 3.1 ms for each record before it sends the next, which limits it to \
          300 a second: do not call flush() or get() after each record.",
         "The client connects again for each record, which takes 12 ms, with 60.0 connections and \
          30.0 producer ids a second: create one producer and keep it.",
