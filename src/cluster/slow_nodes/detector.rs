@@ -191,19 +191,18 @@ impl Evidence<'_> {
 
     fn is_network_slow(&self) -> bool {
         let (node, reported) = (self.node, self.reported);
-        let is_compared = |other: NodeId| other != node && !self.metadata.is_slow(other);
         let served = reported.peers.values().map(|it| it.copying_ms).max();
         let excused_ms = self.copying_ms().max(served.unwrap_or(0));
+        let stands_out = |witness: NodeId, ms: u64, ms_min: u64| {
+            ms.saturating_sub(excused_ms) >= ms_min && ms / FACTOR >= self.noise_ms(witness)
+        };
         // The nodes that find this node late for `time`, and their other peers not.
         let witnesses = |time: fn(PeerTimes) -> u64| {
-            Vec::from_iter(self.others.iter().filter(|(_, report)| {
+            Vec::from_iter(self.others.iter().filter(|(witness, report)| {
                 let times = report.of(node);
-                let others = report.peers.iter().filter(|it| is_compared(*it.0));
-                let noise_ms = others.fold(report.paused_ms, |max, it| max.max(it.1.delayed_ms));
-                time(times).saturating_sub(excused_ms) >= LATE_MS
+                stands_out(*witness, time(times), LATE_MS)
                     && times.late_ms >= NOISE_MS
                     && times.link_ms >= times.late_ms / 2
-                    && time(times) / FACTOR >= noise_ms
             }))
         };
         match witnesses(|it| it.late_ms)[..] {
@@ -211,12 +210,27 @@ impl Evidence<'_> {
             // all the time.
             _ if witnesses(|it| it.queued_ms).len() > 1 => true,
             [] => false,
-            // Two nodes that find each other late do not say which of them is at fault.
+            // Two nodes that find each other late do not say which of them is at fault. A second
+            // bad link does, although one without records is delayed far less often.
             [(only, _)] => {
+                let mut rest = self.others.iter().filter(|it| it.0 != *only);
                 reported.of(*only).link_ms >= NOISE_MS && reported.of(*only).late_ms < NOISE_MS
+                    || rest.any(|it| stands_out(it.0, it.1.of(node).link_ms, LATE_MS / 2))
             }
             _ => true,
         }
+    }
+
+    /// Returns the longest delay that a witness has lately reported of itself or of another peer.
+    fn noise_ms(&self, witness: NodeId) -> u64 {
+        let is_compared = |other: NodeId| other != self.node && !self.metadata.is_slow(other);
+        let reports = self.recent.iter().filter(|it| it.1 == witness);
+        let times = reports.map(|(_, _, report)| {
+            let others = report.peers.iter().filter(|it| is_compared(*it.0));
+            let delays = others.map(|(_, it)| it.delayed_ms.max(it.link_ms));
+            delays.fold(report.paused_ms, u64::max)
+        });
+        times.max().unwrap_or(0)
     }
 
     /// Returns whether no report has the node late for a reason for which it could be named.

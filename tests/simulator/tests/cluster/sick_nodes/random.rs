@@ -124,7 +124,13 @@ impl Run {
         load.until("it exits", Span::seconds(30), |it| !it.cluster.is_up(node));
         load.run_for(down);
         load.cluster.boot(node);
+        // A catch-up from unsorted segments also reads the records of other partitions. The
+        // narrowest disks then have no capacity left to gain on the producers, until they widen.
+        let widens_at = load.now() + Span::seconds(60);
         load.until("it is back", Span::seconds(100), |it| {
+            if it.now() >= widens_at {
+                (0..it.cluster.nodes).for_each(|node| it.cluster.set_disk_speed(node, None));
+            }
             it.cluster.is_healthy()
         });
     }
@@ -258,7 +264,7 @@ fn commit_latency_recovers_from_one_sick_node_within_five_seconds() {
 fn commit_latency_recovers_in_the_hardest_known_runs() {
     // Lossy leaders whose followers lose few pings, or whose backlog is long; pauses that the pings
     // miss; a distant controller with a narrow disk; one with a wrong MTU that only follows.
-    for seed in [70_210, 80_112, 80_053, 80_171, 80_216, 940_029] {
+    for seed in [70_210, 80_112, 950_156, 80_053, 80_171, 80_216, 940_029] {
         one_sick_node(seed, &[]);
     }
 }
@@ -292,6 +298,11 @@ fn a_flapping_node_is_demoted_and_taken_back_although_all_nodes_are_short_of_cpu
 #[test]
 fn a_node_that_sorts_before_the_others_is_not_named() {
     no_sick_node(81_134);
+}
+
+#[test]
+fn the_node_whose_link_is_the_last_to_drain_after_an_overload_is_not_named() {
+    no_sick_node(950_155);
 }
 
 /// Of five nodes in three racks, one has every partition. Few other seeds draw that with overload.
