@@ -154,7 +154,6 @@ impl Replicator {
                 self.maybe_shrink_isr(state, peer, now.ticks);
             }
             self.resign_if_isolated(state, now.ticks);
-            (self.proposals).extend(state.maybe_propose_late_transfer(now.ticks));
             if self.leaving.contains(&self.local_node) {
                 let can_lead = |node| {
                     self.live.contains(&node) && is_live(&self.links, set.replica(node), *id)

@@ -39,8 +39,6 @@ pub struct LeaderState {
     pub transfer_after: Option<Sequence>,
     /// Whether the planned change was requested for this version of the set.
     pub has_requested_transfer: bool,
-    /// Whether that change only gives the set back to its preferred replica.
-    pub is_transfer_optional: bool,
     /// The first tick of this epoch, and whether `LEADS_MIN` has passed since.
     pub leads_since: Option<Ticks>,
     pub has_led_long: bool,
@@ -97,7 +95,6 @@ impl LeaderState {
             topic_move: None,
             transfer_after: None,
             has_requested_transfer: false,
-            is_transfer_optional: false,
             leads_since: None,
             has_led_long: false,
             successor_ready_since: None,

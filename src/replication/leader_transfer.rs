@@ -11,7 +11,7 @@
 //! was committed. Only a new version of the set does.
 
 use super::leader::LeaderState;
-use super::replicator::{IsrChange, ShardStorage};
+use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::Metadata;
 use thalweg_journal::Sequence;
@@ -25,11 +25,32 @@ const SLOW_FOLLOWER_WAIT: Span = Span::millis(500);
 /// wrong broker for good (its pull request 5593). It has taken 0.9 s to leave.
 const LEADS_MIN: Span = Span::seconds(2);
 
+impl Replicator {
+    /// Begins the transfers that have only waited for `LEADS_MIN`. Call on each tick.
+    pub fn begin_late_transfers(
+        &mut self,
+        metadata: &Metadata,
+        storage: &mut ShardStorage<'_>,
+        now: Ticks,
+    ) {
+        for role in self.roles.values_mut() {
+            if let Role::Leads(state) = role
+                && !state.has_led_long
+                && now.since(*state.leads_since.get_or_insert(now)) >= LEADS_MIN
+            {
+                state.has_led_long = true;
+                state.update_transfer(metadata, storage);
+            }
+        }
+    }
+}
+
 impl LeaderState {
     /// Begins the transfer if it is due. Call whenever the metadata of the set or of a node
     /// changes.
     pub fn update_transfer(&mut self, metadata: &Metadata, storage: &mut ShardStorage<'_>) {
-        if metadata.is_transfer_due(&self.set) {
+        let is_early = !self.has_led_long && metadata.may_keep_leader(&self.set);
+        if metadata.is_transfer_due(&self.set) && !is_early {
             if self.transfer_after.is_none() {
                 storage.journal.seal();
                 // A slow leader's backlog can take seconds, and only `acks=1` needs the wait.
@@ -46,7 +67,6 @@ impl LeaderState {
             // A demotion has begun or ended, which changes no set.
             self.transfer_after = None;
         }
-        self.is_transfer_optional = metadata.may_keep_leader(&self.set);
         let is_due = self.transfer_after.is_some();
         storage.partitions.delay_leader_acks(self.set.id, is_due);
     }
@@ -55,22 +75,12 @@ impl LeaderState {
     /// may have been acknowledged. Unlike the high watermark, that also advances below min ISR.
     pub fn maybe_propose_transfer(&mut self) -> Option<IsrChange> {
         self.transfer_after?;
-        let is_early = self.is_transfer_optional && !self.has_led_long;
-        if is_early || self.isr_followers().any(|node| self.delays_transfer(node)) {
+        if self.isr_followers().any(|node| self.delays_transfer(node)) {
             return None;
         }
         let (set, version) = (self.set.id, self.begin_proposal()?);
         self.has_requested_transfer = true;
         Some(IsrChange::Transfer { set, version })
-    }
-
-    /// Returns the request for a transfer that has only waited for `LEADS_MIN`. Call on each tick.
-    pub fn maybe_propose_late_transfer(&mut self, now: Ticks) -> Option<IsrChange> {
-        if self.has_led_long || now.since(*self.leads_since.get_or_insert(now)) < LEADS_MIN {
-            return None;
-        }
-        self.has_led_long = true;
-        self.maybe_propose_transfer()
     }
 
     /// Returns the proposal to shrink the ISR by a follower that alone delays the transfer. Call on
@@ -159,22 +169,6 @@ mod tests {
         });
 
         assert_eq!(proposals, [false, true, false]);
-    }
-
-    #[test]
-    fn a_new_leader_gives_a_set_back_only_after_a_while() {
-        let mut state = transferring();
-        state.is_transfer_optional = true;
-        state.reached.insert(NodeId(3), Sequence(5));
-        assert_eq!(state.maybe_propose_transfer(), None);
-
-        let proposals = [500, 2_400, 2_500, 2_600]
-            .map(|ms| state.maybe_propose_late_transfer(Ticks(0) + Span::millis(ms)));
-
-        assert_eq!(
-            proposals.map(|it| it.is_some()),
-            [false, false, true, false]
-        );
     }
 
     #[test]

@@ -391,10 +391,12 @@ impl Shard {
         cluster.early_clients.tick(now);
         self.replicas.expire_requests(now, &mut self.turn.outbox);
         cluster.replicator.tick(self.turn.now);
-        let (journal, turn) = (&self.replicas.journal, &mut self.turn);
         if let Some(metadata) = metadata {
-            cluster.replicator.start_topic_moves(metadata, journal);
+            let storage = &mut self.replicas.storage();
+            (cluster.replicator).start_topic_moves(metadata, storage.journal);
+            (cluster.replicator).begin_late_transfers(metadata, storage, now);
         }
+        let (journal, turn) = (&self.replicas.journal, &mut self.turn);
         let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
         let is_behind = cluster.replicator.is_behind(journal.written())
             || quorum.is_some_and(QuorumLog::is_disk_behind);

@@ -9,6 +9,7 @@ use thalweg_runtime::sim::LinkSpeed;
 
 const TOPIC: &str = "t";
 const REPLICAS: [usize; 3] = [2, 3, 4];
+const LINK_DELAY: Span = Span::millis(20);
 
 /// Writes to whichever node believes that it leads, until `is_done`. Returns the acknowledged
 /// values.
@@ -34,20 +35,25 @@ fn write_until(
     acked
 }
 
-/// Restarts the preferred leader. Returns how many acknowledged records its shutdown has lost, and
-/// how many its return.
-fn lost_in_a_restart(seed: u64) -> [usize; 2] {
-    let (mut cluster, leader) = (with_configs(seed, 1, &[&[2, 3, 4]], &[]), REPLICAS[0]);
+fn with_slow_links(seed: u64) -> Cluster {
+    let mut cluster = with_configs(seed, 1, &[&[2, 3, 4]], &[]);
     // A leader that is the controller would learn of the change before its followers.
     assert!(!REPLICAS.contains(&cluster.controller_node()));
     let speed = LinkSpeed {
-        delay: Span::millis(20),
+        delay: LINK_DELAY,
         connection_delay_max: Span(0),
         bytes_per_second: None,
     };
     for from in REPLICAS {
         (REPLICAS.iter()).for_each(|to| cluster.net.set_link(from, *to, speed));
     }
+    cluster
+}
+
+/// Restarts the preferred leader. Returns how many acknowledged records its shutdown has lost, and
+/// how many its return.
+fn lost_in_a_restart(seed: u64) -> [usize; 2] {
+    let (mut cluster, leader) = (with_slow_links(seed), REPLICAS[0]);
 
     cluster.stop(leader);
     let leaving = write_until(&mut cluster, "it stops", |it| !it.is_up(leader));
@@ -74,6 +80,27 @@ fn a_shutdown_and_a_preferred_election_lose_no_acks_1_record() {
     for seed in 1..=3 {
         assert_eq!(lost_in_a_restart(seed), [0, 0], "seed {seed}");
     }
+}
+
+#[test]
+fn acks_1_waits_for_no_follower_while_a_new_leader_keeps_the_partition() {
+    let (mut cluster, preferred) = (with_slow_links(1), REPLICAS[0]);
+    cluster.kill(preferred);
+    let successor = |it: &mut Cluster| it.leader(0, TOPIC, 0).filter(|it| *it != preferred);
+    cluster.until("another node leads", |it| successor(it).is_some());
+    let leader = successor(&mut cluster).expect("it leads");
+    cluster.boot(preferred);
+    cluster.until("it is in the ISR", |it| it.set_of(TOPIC, 0).has_full_isr());
+    cluster.advance(Span::millis(200));
+
+    let request = produce_of(TOPIC, 0, 1, batch_of(b"prompt"));
+    let response = cluster.call_within(LINK_DELAY, leader, &request, 9);
+
+    let code = response.map(|it| it.responses[0].partition_responses[0].error_code);
+    assert_eq!(code, Some(0));
+    cluster.until("it leads again", |it| {
+        it.leader(0, TOPIC, 0) == Some(preferred)
+    });
 }
 
 /// Stops the leader after a burst that the `slow` followers need `seconds` to receive. Returns
