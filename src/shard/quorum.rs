@@ -464,9 +464,13 @@ fn is_unfit(metadata: &Metadata, node: NodeId) -> bool {
 /// Returns true if records from a peer have just stopped arriving, since this node is the
 /// controller. If the fault is its own, its larger changes would not reach the other nodes either.
 fn may_lose_large_packets(cluster: &ClusterState, now: Ticks) -> bool {
-    let times = (cluster.peers.contacts()).filter_map(|it| it.1.records_blocked_at);
-    let has_led = |at: Ticks| (cluster.leads_since).is_some_and(|it| at > it + LINK_SILENCE_MAX);
-    (times.max()).is_some_and(|at| has_led(at) && now.since(at) < HAND_OVER_INTERVAL)
+    let mut times = (cluster.peers.contacts()).filter_map(|it| recent_block(it.1, now));
+    times.any(|at| (cluster.leads_since).is_some_and(|it| at > it + LINK_SILENCE_MAX))
+}
+
+/// Returns when a peer's records stopped arriving, if that was recently.
+fn recent_block(contact: &Contact, now: Ticks) -> Option<Ticks> {
+    (contact.records_blocked_at).filter(|at| now.since(*at) < HAND_OVER_INTERVAL)
 }
 
 /// Returns the voter that should be the next controller: a healthy one with the longest log.
@@ -477,10 +481,10 @@ fn best_successor(peers: &Peers, quorum: &QuorumLog, now: Ticks) -> Option<NodeI
         |it: &NodeId| metadata.is_live(*it) && peers.contact(*it).is_some_and(is_responsive);
     let voters = quorum.voters().voters.iter().copied().filter(can_lead);
     voters.max_by_key(|it| {
-        let blocked_at = peers.contact(*it).and_then(|it| it.records_blocked_at);
+        let blocked_at = peers.contact(*it).and_then(|it| recent_block(it, now));
         (
             !is_unfit(metadata, *it),
-            blocked_at.is_none_or(|at| now.since(at) >= HAND_OVER_INTERVAL),
+            blocked_at.is_none(),
             quorum.match_index(*it),
             Reverse(*it),
         )
