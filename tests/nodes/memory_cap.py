@@ -308,7 +308,10 @@ class Load:
                        lambda: sockets.enter_context(Connection(self.tls_port, self.tls)))
         with self.sockets() as sockets, ThreadPoolExecutor(16) as few:
             tried = 500 * self.scale
-            opened = [sockets.enter_context(it) for it in few.map(connect, range(tried)) if it]
+            # A refused handshake can leave its error in OpenSSL's queue for the thread, and Python
+            # then raises it at the next read of any connection. So these threads do nothing else.
+            with ThreadPoolExecutor(16) as once:
+                opened = [sockets.enter_context(it) for it in once.map(connect, range(tried)) if it]
             print(f"  TLS connections: {len(opened)}", flush=True)
             assert 0.4 * tried <= len(opened) < tried
             for response in few.map(lambda it: it.call(request), opened):
