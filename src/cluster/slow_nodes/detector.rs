@@ -175,12 +175,15 @@ impl Evidence<'_> {
     }
 
     /// Returns whether other disks have queues too, and this one has written clearly more than
-    /// each. The only node of a rack has every partition, so its queue is then far the longest.
+    /// each. The only node of a rack has every partition, so its queue is then far the longest. It
+    /// also has the most to sort afterwards, when its lead in written bytes is small.
     fn is_busiest_in_overload(&self) -> bool {
         let reports = self.recent.iter().filter(|it| it.1 == self.node);
         let highest = reports.map(|it| it.2.write_rate).max().unwrap_or(0);
+        let is_sorting = self.reported.sorting_ms >= NOISE_MS;
+        let lead = if is_sorting { 0 } else { highest / 8 };
         self.compared().any(|it| it.disk_delay >= DISK_DELAY_MIN)
-            && (self.compared()).all(|it| it.write_rate < highest - highest / 8)
+            && (self.compared()).all(|it| it.write_rate < highest - lead)
     }
 
     /// Returns for how long the node was catching up.
