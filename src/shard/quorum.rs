@@ -234,7 +234,7 @@ impl Shard {
         finish_roster_changes(quorum, &mut cluster.peers, now.ticks);
         let fences = fences(cluster, &mut self.metadata.timeouts, quorum, now);
         let (metadata, node) = (quorum.metadata(), self.config.node);
-        if is_unfit(metadata, node) || may_lose_large_packets(cluster, now.ticks) {
+        if is_unfit(metadata, node) || may_lose_large_packets(cluster, metadata, now.ticks) {
             hand_over_if_due(cluster, quorum, now.ticks);
         }
         let Some(fences) = fences else {
@@ -463,8 +463,11 @@ fn is_unfit(metadata: &Metadata, node: NodeId) -> bool {
 
 /// Returns true if records from a peer have just stopped arriving, since this node is the
 /// controller. If the fault is its own, its larger changes would not reach the other nodes either.
-fn may_lose_large_packets(cluster: &ClusterState, now: Ticks) -> bool {
-    let mut times = (cluster.peers.contacts()).filter_map(|it| recent_block(it.1, now));
+/// A peer that is known to be sick or gone explains that by itself.
+fn may_lose_large_packets(cluster: &ClusterState, metadata: &Metadata, now: Ticks) -> bool {
+    let is_healthy = |node| metadata.is_live(node) && !is_unfit(metadata, node);
+    let healthy = cluster.peers.contacts().filter(|it| is_healthy(it.0));
+    let mut times = healthy.filter_map(|it| recent_block(it.1, now));
     times.any(|at| (cluster.leads_since).is_some_and(|it| at > it + LINK_SILENCE_MAX))
 }
 

@@ -171,6 +171,19 @@ fn a_leader_that_takes_its_links_for_progress_is_noticed() {
 }
 
 #[test]
+fn a_healthy_controller_stays_beside_a_demoted_node_whose_large_packets_vanish() {
+    let mut load = busy(8, 1, 2, false);
+    load.sicken(2, Sickness::WrongMtu);
+    load.run_for(Span::seconds(10));
+    let controller = load.cluster.controller_node();
+
+    for _ in 0..70 {
+        load.run_for(Span::seconds(1));
+        assert_eq!(load.cluster.controller_node(), controller);
+    }
+}
+
+#[test]
 fn a_node_that_large_metadata_changes_do_not_reach_stays_cut_off_and_is_fenced() {
     let mut load = Load::start(Cluster::down(9, 1), &[]);
     load.add_producer(2, 100, Some(Span::millis(100)));
