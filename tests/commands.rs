@@ -10,7 +10,8 @@ mod security;
 mod shares;
 mod transactions;
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{Broker, Scratch, system, wait_for};
@@ -102,7 +103,7 @@ fn unused_address() -> String {
 #[test]
 fn no_command_waits_in_silence() {
     // Its connections are established, but never read.
-    let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let frozen = TcpListener::bind("127.0.0.1:0").expect("a port");
     let frozen = frozen.local_addr().map(|it| (it.to_string(), frozen));
     let ((frozen, _listener), absent) = (frozen.expect("bound"), unused_address());
     let cases = [
@@ -163,6 +164,33 @@ fn the_first_reachable_bootstrap_server_is_used() {
 
     assert_eq!(run_ok(&address, "topic list", ""), "t\n");
     assert_eq!(alone.code, TRY_AGAIN, "{alone:?}");
+    assert_eq!(broker.stop().0, Some(0));
+}
+
+#[test]
+fn the_status_comes_from_another_bootstrap_server_if_the_first_only_greets() {
+    let scratch = Scratch::new("commands-greets");
+    let (broker, address) = start(&scratch);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let sick = listener.local_addr().expect("an address");
+    let mut upstream = TcpStream::connect(&address).expect("it listens");
+    let greeter = std::thread::spawn(move || {
+        let relay_frame = |from: &mut TcpStream, to: &mut TcpStream| {
+            let mut length = [0; 4];
+            from.read_exact(&mut length)?;
+            to.write_all(&length)?;
+            io::copy(&mut from.take(u32::from_be_bytes(length).into()), to)
+        };
+        let (mut client, _) = listener.accept()?;
+        relay_frame(&mut client, &mut upstream)?;
+        relay_frame(&mut upstream, &mut client)?;
+        io::copy(&mut client, &mut io::sink())
+    });
+
+    run_ok(&format!("{sick},{address}"), "cluster status", "");
+
+    let unanswered = greeter.join().expect("no panic").expect("it has greeted");
+    assert!(unanswered > 0);
     assert_eq!(broker.stop().0, Some(0));
 }
 

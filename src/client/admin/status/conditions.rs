@@ -59,10 +59,13 @@ impl Status {
                 ),
             };
             let demoted = condition.demoted_by.map(|_| ", and is demoted");
-            let (message, remedy) = match condition.slow.filter(|_| node.is_up) {
+            // A node with a wrong MTU is fenced too, and its cause still needs mending.
+            let slow = condition.slow.filter(|_| node.is_up || demoted.is_some());
+            let tense = if node.is_up { "is" } else { "was" };
+            let (message, remedy) = match slow {
                 Some(cause) => (
                     format!(
-                        "node {number} is slow, probably because of its {}{}",
+                        "node {number} {tense} slow, probably because of its {}{}",
                         cause.name(),
                         demoted.unwrap_or_default()
                     ),
@@ -124,6 +127,20 @@ mod tests {
         );
         assert_eq!(json["nodes"][0]["slow_cause"], "disk");
         assert!(status.without_slow_nodes().problems().is_empty());
+    }
+
+    #[test]
+    fn a_demoted_node_that_is_missing_too_keeps_its_cause() {
+        let condition = Condition {
+            slow: Some(SlowCause::Network),
+            demoted_by: Some(DemotedBy::Controller),
+            ..Condition::default()
+        };
+
+        let text = status_with(false, condition).to_string();
+
+        let sentence = "Node 2 was slow, probably because of its network, and is demoted.";
+        assert!(text.contains(sentence) && text.contains("MTU"), "{text}");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod health;
 mod holds;
 mod moves;
 mod progress;
+mod query;
 mod racks;
 mod remedies;
 mod replacement;
@@ -40,7 +41,7 @@ use thalweg_wire::messages::{
 };
 
 use super::assignments::{self, Assignment};
-use super::{Admin, name_of};
+use super::name_of;
 use crate::{Client, Failure, NodeNumbers, text};
 use moves::Moves;
 use racks::Racks;
@@ -48,24 +49,6 @@ use unhealthy::UnhealthyPartitions;
 
 pub use report::report;
 pub use unhealthy::Partitions;
-
-impl Admin {
-    /// Returns one broker's view of the cluster, with the number of its own set-aside copies.
-    pub fn status(&self) -> Result<Status, Failure> {
-        let mut client = self.connect()?;
-        let mut status = Status::gather(&mut client)?;
-        // The node's advertised address may not be reachable from here.
-        if let Some(node) = status.nodes.get_mut(&status.reported_by)
-            && status.numbers == NodeNumbers::OfThalweg
-        {
-            node.copies = copies::count(&mut client);
-            node.holds = holds::query(&mut client);
-            node.disk_retention = disk_retention::query(&mut client);
-        }
-        status.query_own_faults(&mut client);
-        Ok(status)
-    }
-}
 
 /// Returns `min.insync.replicas` of each topic.
 fn minimums(
