@@ -109,16 +109,19 @@ pub(super) fn check_healthy(
         let metadata = connector.connect(server)?.metadata(None)?;
         let names = || metadata.topics.iter().filter_map(|it| it.name.as_ref());
         let is_unknown = |topic: &&String| names().all(|it| it.as_str() != *topic);
-        let mut partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        let partitions = || metadata.topics.iter().flat_map(|it| &it.partitions);
         let (listed, all) = (metadata.brokers.len(), servers.len());
         let missing = if listed < all {
             format!("knows {listed} of {all} brokers")
         } else if let Some(topic) = topics.iter().find(is_unknown) {
             format!("does not know the topic {topic}")
-        } else if partitions
+        } else if partitions()
             .any(|it| it.leader_id.0 < 0 || it.isr_nodes.len() < it.replica_nodes.len())
         {
             "shows a partition without a leader or a full ISR".to_owned()
+        } else if partitions().any(|it| it.replica_nodes.first() != Some(&it.leader_id)) {
+            // A fault would hit a leader that is about to give the partition back.
+            "shows a partition that its preferred replica does not lead yet".to_owned()
         } else {
             continue;
         };

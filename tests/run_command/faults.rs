@@ -118,6 +118,17 @@ fn each_fault_is_in_effect_when_the_command_returns_and_ends_the_one_before() {
 }
 
 #[test]
+fn a_fault_after_a_restart_waits_until_the_preferred_replica_leads_again() {
+    let mut shell = Shell::start("--nodes 3 --topic t:1");
+
+    let restarted = shell.fault("restart");
+    let slow = shell.fault("slow --for 50ms");
+
+    assert_eq!(slow["broker_id"], restarted["broker_id"]);
+    shell.end();
+}
+
+#[test]
 fn parallel_requests_do_not_end_each_others_faults() {
     let mut shell = Shell::start("--topic t:1");
     let fault = "$THALWEG fault pause --leader-of t:0 --for 1s";
