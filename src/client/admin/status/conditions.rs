@@ -59,7 +59,7 @@ impl Status {
                 ),
             };
             let demoted = condition.demoted_by.map(|_| ", and is demoted");
-            // A node with a wrong MTU is fenced too, and its cause still needs mending.
+            // A node with a wrong MTU is fenced too, and its cause still needs repair.
             let slow = condition.slow.filter(|_| node.is_up || demoted.is_some());
             let tense = if node.is_up { "is" } else { "was" };
             let (message, remedy) = match slow {
