@@ -30,7 +30,7 @@ const COMPARED_MAX: Span = Span::seconds(4);
 const NOISE_MS: u64 = LATE_MS / 3;
 /// A disk whose writes take 20 ms has this `disk_delay` after `LATE_MS`.
 const DISK_DELAY_MIN: u64 = 30;
-/// A write that takes this long is not explained by load.
+/// A write that takes this long is not explained by load, unless other disks have such writes too.
 const STALLED_WRITE_MS: u64 = 500;
 /// Nodes sort at different times, and on a narrow disk a write then waits for the sorter's steps.
 const SORTING_WRITE_MS: u64 = 120;
@@ -145,11 +145,12 @@ impl Evidence<'_> {
         } else if is_accused && is_paused && self.stands_out(|it| it.paused_ms) {
             Some(SlowCause::Process)
         } else if is_disk_slow && self.stands_out(|it| it.disk_delay) {
-            let write_ms_min = match is_loaded {
-                true => STALLED_WRITE_MS,
-                false => SORTING_WRITE_MS * u64::from(reported.sorting_ms >= NOISE_MS),
+            let longest_ms = reported.longest_write_ms;
+            let is_sick = match is_loaded {
+                true => longest_ms >= STALLED_WRITE_MS && self.stands_out(|it| it.longest_write_ms),
+                false => longest_ms >= SORTING_WRITE_MS || reported.sorting_ms < NOISE_MS,
             };
-            (reported.longest_write_ms >= write_ms_min).then_some(SlowCause::Disk)
+            is_sick.then_some(SlowCause::Disk)
         } else {
             (!is_heavy && !is_paused && is_network_slow).then_some(SlowCause::Network)
         }

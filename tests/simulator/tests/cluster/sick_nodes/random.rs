@@ -308,8 +308,10 @@ fn the_node_whose_link_is_the_last_to_drain_after_an_overload_is_not_named() {
 /// Of five nodes in three racks, one has every partition. Few other seeds draw that with overload.
 #[test]
 fn the_only_node_of_a_rack_is_not_named_when_all_disks_are_saturated() {
-    // In the second it is still sorting when the others have recovered.
-    [910_289, 960_047].into_iter().for_each(no_sick_node);
+    // In the second it sorts after the others have recovered, and in the third a write takes 1 s.
+    [910_289, 960_047, 970_153]
+        .into_iter()
+        .for_each(no_sick_node);
     check_seeds(2, |seed| {
         let mut random = Random::with_seed(seed);
         let shards = pick(&mut random, &[1, 2, 3]);
