@@ -102,7 +102,7 @@ const SCHEDULE: [(&str, Participants); 36] = [
 /// The preset of the chart of latency over time.
 const PICTURED: &str = "steady-2m";
 /// The name in `--presets` for the rows of the README's table. Its other defaults keep the command
-/// within an hour, even if every warm-up reaches its limit.
+/// near an hour.
 const HEADLINE: &str = "headline";
 const BACKLOG: &str = "backlog";
 const DRIFT: &str = "drift";

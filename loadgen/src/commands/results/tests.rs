@@ -119,7 +119,7 @@ fn the_headline_is_the_readmes_rows_in_three_rounds_of_half_a_minute() {
 
     assert_eq!(results.check(), Ok(()));
     assert!(results.presets.iter().any(|it| it == "pipeline"));
-    assert!(results.presets.len() <= 6);
+    assert!(results.presets.len() <= 9);
     assert_eq!(results.repeats, 3);
     assert_eq!(results.settings("pipeline").unwrap().seconds, Some(30.0));
     assert_eq!(results.field.specs().unwrap().len(), 2);

@@ -9,10 +9,10 @@ use std::path::Path;
 use super::{PICTURE, SWEEP, Session, session, table};
 use crate::analysis::comparison::Comparison;
 use crate::analysis::figures::{
-    BROKER_CORES, END_TO_END_P99, Figure, PARTITION_REPLAY, PARTITION_REPLAY_BYTES, RECORDS,
-    TOPIC_REPLAY,
+    BROKER_CORES, END_TO_END_P99, Figure, PARTITION_REPLAY, RECORDS, TOPIC_REPLAY,
 };
 use crate::brokers::spec::{RELAXED, THALWEG};
+use crate::commands::results::has_own_brokers;
 use crate::report::{Overload, with_cluster_note};
 use crate::workload::presets::REPLAY;
 
@@ -65,6 +65,24 @@ const ROWS: &[Row] = &[
         unit: Unit::Microseconds,
     },
     Row {
+        about: "p99 from producer to consumer, 50,000 records/s, cloud volume",
+        preset: "pipeline-cloud",
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
+    },
+    Row {
+        about: "p99 from producer to consumer, 100 records/s, three nodes",
+        preset: "pipeline-3-nodes",
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
+    },
+    Row {
+        about: "the same with one slow node",
+        preset: "pipeline-slow-node",
+        figure: END_TO_END_P99,
+        unit: Unit::Microseconds,
+    },
+    Row {
         about: "broker's CPU at 50,000 records/s",
         preset: "pipeline",
         figure: BROKER_CORES,
@@ -75,12 +93,6 @@ const ROWS: &[Row] = &[
         preset: REPLAY,
         figure: PARTITION_REPLAY,
         unit: Unit::Plain("ms"),
-    },
-    Row {
-        about: "disk reads in that replay",
-        preset: REPLAY,
-        figure: PARTITION_REPLAY_BYTES,
-        unit: Unit::Plain("bytes per byte"),
     },
     Row {
         about: "cold replay of 64 partitions",
@@ -217,7 +229,9 @@ fn conditions(sessions: &[Session]) -> String {
         Vec::from_iter(values).join(" or ")
     });
     let texts: Vec<String> = texts.into_iter().filter(|it| !it.is_empty()).collect();
+    // A row with its own brokers says how they ran.
     let reports = sessions.iter().flat_map(|it| &it.reports);
+    let reports = reports.filter(|it| !has_own_brokers(&it.name));
     with_cluster_note(&texts.join(", "), reports)
 }
 
