@@ -58,7 +58,7 @@ impl ConsumerGroup {
         let all_topics = crate::topics::TopicFilter::default();
         self.subscribe(&id, profile, None, &all_topics, cx);
         self.update_target(cx);
-        self.reconcile(&id, Some(&owned), cx);
+        self.reconcile(&id, Some(&owned), true, cx);
         self.members.renew_session(&id, cx);
         self.members.start_step(&id, RebalanceStep::Sync, cx);
         let epoch = self.members.get(&id).map(|member| member.current.epoch);

@@ -54,7 +54,7 @@ impl ConsumerGroup {
         let previous = previous.map(|member| member.current.assigned.clone());
         self.subscribe(&id, profile, found, &request.visible, cx);
         self.update_target(cx);
-        self.reconcile(&id, owned, cx);
+        self.reconcile(&id, owned, request.epoch == 0, cx);
         self.members.renew_session(&id, cx);
 
         let current = self.members.get(&id).map(|member| member.current.clone());

@@ -2,6 +2,10 @@
 //!
 //! The member first revokes the partitions it lost. It then moves to the target epoch and receives
 //! its new partitions as their previous owners release them.
+//!
+//! Only a report that follows the revocation confirms it. An earlier report may lack a partition
+//! because the member is still adding it, and Java's consumer completes that before it looks at a
+//! newer assignment.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +23,8 @@ pub struct Goal<'a> {
     pub target: &'a Partitions,
     /// The partitions that the member reports owning, or `None` if the heartbeat omits them.
     pub owned: Option<&'a Partitions>,
+    /// Whether the member is joining, and so has abandoned any assignment that it was applying.
+    pub is_joining: bool,
 }
 
 /// Computes a member's next assignment, which may be unchanged. `is_free` returns true for a
@@ -35,7 +41,7 @@ pub fn next_assignment(
     let is_kept = |topic, number| contains(goal.target, topic, number);
     let kept = select(&current.assigned, is_kept);
     let revoking = select(&current.assigned, |topic, number| !is_kept(topic, number));
-    if !revoking.is_empty() && may_own(&revoking) {
+    if !revoking.is_empty() && (!goal.is_joining || may_own(&revoking)) {
         return current.advanced(epoch, MemberState::Unrevoked, kept, revoking);
     }
     let (mut assigned, mut progress) = (kept, MemberState::Stable);

@@ -97,6 +97,47 @@ fn a_partition_is_reassigned_only_after_its_previous_owner_revoked_it() {
 }
 
 #[test]
+fn a_report_from_before_the_revocation_releases_no_partition() {
+    let mut world = World::new();
+    topic(&mut world, 2);
+    let omitted = |epoch| ConsumerHeartbeat {
+        owned: None,
+        ..heartbeat("a", epoch, &[])
+    };
+    assert_eq!(world.reconcile("a", 0, &[]), (1, vec![0, 1]));
+    assert_eq!(world.reconcile("b", 0, &[]), (2, vec![]));
+
+    // Java's consumer reports nothing while it resolves the topic id, and then takes both.
+    assert_eq!(world.reconcile("a", 1, &[]), (1, vec![0]));
+    assert_eq!(world.send_heartbeat(omitted(1)).map(|it| it.epoch), Ok(1));
+    assert_eq!(world.reconcile("a", 1, &[0, 1]), (1, vec![0]));
+    assert_eq!(world.reconcile("b", 2, &[]), (2, vec![]));
+
+    assert_eq!(world.reconcile("a", 1, &[0]), (2, vec![0]));
+    assert_eq!(world.reconcile("b", 2, &[]), (2, vec![1]));
+}
+
+#[test]
+fn a_member_with_nothing_to_change_confirms_a_revocation_by_its_next_heartbeat() {
+    for (next_report, given) in [(None, vec![1]), (Some([0, 1]), vec![])] {
+        let mut world = World::new();
+        topic(&mut world, 2);
+        assert_eq!(world.reconcile("a", 0, &[]), (1, vec![0, 1]));
+        assert_eq!(world.reconcile("b", 0, &[]), (2, vec![]));
+        assert_eq!(world.reconcile("a", 1, &[0]), (1, vec![0]));
+        assert_eq!(world.reconcile("b", 2, &[]), (2, vec![]));
+
+        let next = ConsumerHeartbeat {
+            owned: next_report.map(|owned| partitions_of(&owned)),
+            ..heartbeat("a", 1, &[])
+        };
+        world.send_heartbeat(next).expect("a member");
+
+        assert_eq!(world.reconcile("b", 2, &[]), (2, given));
+    }
+}
+
+#[test]
 fn new_partitions_and_regex_matches_are_assigned_on_the_next_heartbeat() {
     let mut world = World::new();
     topic(&mut world, 1);

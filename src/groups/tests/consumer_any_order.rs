@@ -1,5 +1,6 @@
-//! Randomized test with members of both protocols, crashes, lost responses, growing topics, write
-//! failures and failovers: no partition ever has two owners, and all are eventually assigned.
+//! Randomized test with members of both protocols, slow members, crashes, lost responses, growing
+//! topics, write failures and failovers: no partition ever has two owners, and all are eventually
+//! assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,12 @@ struct Client {
     /// Member epoch or generation.
     epoch: i32,
     owned: BTreeSet<i32>,
+    /// Whether it applies an assignment only after its next heartbeat, as Java's consumer may.
+    is_slow: bool,
+    /// The last assignment that a slow client has received.
+    received: BTreeSet<i32>,
+    /// The assignment that a slow client is applying, even if a newer one arrives meanwhile.
+    applying: Option<BTreeSet<i32>>,
     /// `group.remote.assignor`
     assignor: Option<&'static str>,
     /// The token of the request in flight.
@@ -67,9 +74,24 @@ impl Client {
         }
     }
 
+    /// Completes a slow client's reconciliation, and starts the next one.
+    fn reconcile(&mut self) {
+        if let Some(applied) = self.applying.replace(self.received.clone()) {
+            self.owned = applied;
+        }
+    }
+
+    /// Returns the partitions that it reads, or is about to read.
+    fn in_use(&self) -> BTreeSet<i32> {
+        let applying = self.applying.iter().flatten();
+        self.owned.iter().chain(applying).copied().collect()
+    }
+
     /// Drops all partitions and prepares to rejoin.
     fn restart(&mut self, keeps_id: bool) {
         self.owned.clear();
+        self.received.clear();
+        self.applying = None;
         self.epoch = 0;
         self.next = Next::Join;
         if self.is_classic && !keeps_id {
@@ -82,7 +104,10 @@ impl Client {
             GroupResponse::Beaten(Ok(result)) => {
                 self.epoch = result.epoch;
                 if let Some(assigned) = result.assigned {
-                    self.owned = assigned.into_values().flatten().collect();
+                    self.received = assigned.into_values().flatten().collect();
+                }
+                if !self.is_slow {
+                    self.owned = self.received.clone();
                 }
             }
             GroupResponse::Beaten(Err(GroupError::NotAvailable)) => {}
@@ -129,7 +154,7 @@ impl Walk {
 
     fn step(&mut self, random: &mut Random) {
         match random.below(40) {
-            0..3 if self.clients.len() < MEMBERS_MAX => self.add_client(random.below(3) == 0),
+            0..3 if self.clients.len() < MEMBERS_MAX => self.add_client(random),
             3 => self.remove_client(random, true),
             4 => self.remove_client(random, false),
             5 if self.partitions < 9 => {
@@ -160,8 +185,9 @@ impl Walk {
         self.clients.keys().nth(index).copied()
     }
 
-    fn add_client(&mut self, is_classic: bool) {
+    fn add_client(&mut self, random: &mut Random) {
         self.names += 1;
+        let is_classic = random.below(3) == 0;
         let id = if is_classic {
             String::new()
         } else {
@@ -169,6 +195,7 @@ impl Walk {
         };
         let client = Client {
             is_classic,
+            is_slow: !is_classic && random.below(2) == 0,
             id,
             ..Client::default()
         };
@@ -199,6 +226,9 @@ impl Walk {
         {
             if client.is_classic && client.next == Next::Join {
                 client.owned.clear();
+            }
+            if client.is_slow {
+                client.reconcile();
             }
             client.in_flight = Some(self.world.send(client.request(self.partitions)));
         }
@@ -254,8 +284,8 @@ impl Walk {
         }
         let mut owners = BTreeMap::new();
         for (name, client) in &self.clients {
-            for number in &client.owned {
-                let other = owners.insert(*number, name);
+            for number in client.in_use() {
+                let other = owners.insert(number, name);
                 assert_eq!(other, None, "{number} has two owners: {:#?}", self.clients);
             }
         }
