@@ -41,6 +41,7 @@ OURS_ONLY = {
         "auto.balance.enable": OWN,
         "auto.balance.excluded.topics": OWN,
         "auto.balance.throttled.rate": OWN,
+        "auto.demote.enable": OWN,
         "cache.bytes": OWN,
         "client.workarounds.enable": OWN,
         "compression.validation.enable": OWN,
