@@ -28,6 +28,8 @@ use thalweg_base::{Now, Span, Ticks, WallMs};
 const PARTITION: u32 = 3;
 const SESSION_MS: i32 = 10_000;
 const REBALANCE_MS: i32 = 60_000;
+/// A rebalance timeout that outlasts a random walk, so that fencing does not hide a stalled member.
+const LONG_REBALANCE_MS: i32 = 3_600_000;
 
 struct World {
     groups: Groups,

@@ -13,7 +13,7 @@ use crate::modern::assignment::STATIC_LEAVE_EPOCH;
 use crate::modern::members::Membership;
 use crate::rebalance_reason::Cause;
 use crate::request::{ConsumerHeartbeat, HeartbeatResult, MemberId};
-use crate::topics::includes;
+use crate::topics::{includes, overlap};
 
 impl ConsumerGroup {
     /// Handles ConsumerGroupHeartbeat. On error, the group is unchanged.
@@ -62,8 +62,12 @@ impl ConsumerGroup {
         if previous.is_some() && request.epoch == 0 {
             self.record_rejoin(&id);
         }
-        let send_assignment =
-            request.epoch == 0 || request.is_full() || previous.as_ref() != Some(&current.assigned);
+        // librdkafka repeats a timed-out heartbeat unchanged, and may have missed the revocation.
+        let has_missed = owned.is_some_and(|owned| overlap(owned, &current.revoking));
+        let send_assignment = request.epoch == 0
+            || request.is_full()
+            || has_missed
+            || previous.as_ref() != Some(&current.assigned);
         Ok(HeartbeatResult {
             member: id,
             epoch: current.epoch,

@@ -90,10 +90,6 @@ pub struct Member {
     /// The epoch at which each partition in `current` was assigned.
     pub assignment_epochs: AssignmentEpochs,
     pub target: Partitions,
-    /// Whether it was told to revoke partitions when it reported only those that it keeps. Such a
-    /// member need not report again, so its next heartbeat confirms the revocation. Not persisted,
-    /// because a member reports in full to a new coordinator.
-    pub has_reported_kept: bool,
     pub timers: MemberTimers,
 }
 

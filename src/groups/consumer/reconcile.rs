@@ -3,9 +3,9 @@
 //! The member first revokes the partitions it lost. It then moves to the target epoch and receives
 //! its new partitions as their previous owners release them.
 //!
-//! Only a report that follows the revocation confirms it. An earlier report may lack a partition
-//! because the member is still adding it, and Java's consumer completes that before it looks at a
-//! newer assignment.
+//! A report may lack a partition because the member is still adding it, which clients complete
+//! before they look at a newer assignment. So a report that also lacks a kept partition releases
+//! nothing. Any other must be trusted, because that member need not report again.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::member::Current;
 use crate::modern::assignment::MemberState;
-use crate::topics::{Partitions, contains, overlap, select};
+use crate::topics::{Partitions, contains, includes, overlap, select};
 use thalweg_base::is_planted;
 
 /// The input of reconciliation: a member's target assignment and reported partitions.
@@ -41,7 +41,8 @@ pub fn next_assignment(
     let is_kept = |topic, number| contains(goal.target, topic, number);
     let kept = select(&current.assigned, is_kept);
     let revoking = select(&current.assigned, |topic, number| !is_kept(topic, number));
-    if !revoking.is_empty() && (!goal.is_joining || may_own(&revoking)) {
+    let is_adding = || !goal.is_joining && goal.owned.is_some_and(|owned| !includes(owned, &kept));
+    if !revoking.is_empty() && (may_own(&revoking) || is_adding()) {
         return current.advanced(epoch, MemberState::Unrevoked, kept, revoking);
     }
     let (mut assigned, mut progress) = (kept, MemberState::Stable);

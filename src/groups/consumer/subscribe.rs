@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::assign::{Assignor, Subscriber};
 use super::group::ConsumerGroup;
 use super::invariants::assert_targets;
-use super::member::{Member, Profile};
+use super::member::Profile;
 use super::reconcile::{Goal, next_assignment};
 use super::record::{ConsumerRecord, GroupEpoch};
 use crate::context::Context;
@@ -16,7 +16,7 @@ use crate::error::GroupError;
 use crate::modern::ModernGroup;
 use crate::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
 use crate::request::MemberId;
-use crate::topics::{Partitions, TopicFilter, Topics, includes, overlap};
+use crate::topics::{Partitions, TopicFilter, Topics};
 use thalweg_base::re2::{self, Alphabet};
 
 /// Returns the visible topics whose whole name matches `pattern`.
@@ -199,8 +199,6 @@ impl ConsumerGroup {
         let Some(member) = self.members.get(id) else {
             return;
         };
-        let had_reported_kept = member.has_reported_kept;
-        let owned = owned.or(had_reported_kept.then_some(&member.current.assigned));
         let goal = Goal {
             epoch: self.target_epoch,
             target: &member.target,
@@ -209,16 +207,10 @@ impl ConsumerGroup {
         };
         let is_free = |topic, number| self.is_free_for(id, (topic, number));
         let next = next_assignment(&member.current, &goal, is_free);
-        let is_kept = |it| includes(it, &next.assigned) && !overlap(it, &next.revoking);
-        let has_reported_kept = !next.revoking.is_empty() && owned.is_some_and(is_kept);
         if next != member.current {
             self.assert_step(id, &next, owned);
             self.record_current(id, next);
             self.members.watch_revocation(id, cx);
-        }
-        if has_reported_kept != had_reported_kept {
-            let update = |member: &mut Member| member.has_reported_kept = has_reported_kept;
-            self.members.change(id, false, update);
         }
         if self.reason.is_some() && self.is_stable() {
             let (group, members) = (&self.members.group, self.members.len());

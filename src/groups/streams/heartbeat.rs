@@ -7,7 +7,7 @@ use super::configure::{Configured, configure};
 use super::group::StreamsGroup;
 use super::invariants::{assert_step, assert_targets};
 use super::join::{affects_assignment, updated_profile};
-use super::member::{Member, Profile};
+use super::member::Profile;
 use super::reconcile::{Goal, next_assignment};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::request::{Status, StreamsHeartbeat, StreamsHeartbeatResult};
@@ -278,31 +278,19 @@ impl StreamsGroup {
         let Some(member) = self.members.get(id) else {
             return false;
         };
-        let had_reported_kept = member.has_reported_kept;
-        let unchanged = had_reported_kept.then(|| member.current.assigned.to_task_set());
-        let owned = request.owned.as_ref().or(unchanged.as_ref());
         let goal = Goal {
             epoch: self.target.epoch,
             target: &member.target,
-            owned,
-            is_joining: request.epoch == 0,
+            owned: request.owned.as_ref(),
             process: &member.profile.process,
             owners: &self.owners,
         };
         let mut tasks_changed = false;
-        let next = next_assignment(&member.current, &goal);
-        let current = next.as_ref().unwrap_or(&member.current);
-        let has_reported_kept =
-            !current.revoking.is_empty() && owned.is_some_and(|it| current.assigned.equals(it));
-        if let Some(next) = next {
+        if let Some(next) = next_assignment(&member.current, &goal) {
             assert_step(&member.current, &next, &goal);
             tasks_changed = next.assigned != member.current.assigned;
             self.record_current(id, next);
             self.members.watch_revocation(id, cx);
-        }
-        if has_reported_kept != had_reported_kept {
-            let update = |member: &mut Member| member.has_reported_kept = has_reported_kept;
-            self.members.change(id, false, update);
         }
         if self.reason.is_some() && self.is_stable() {
             let (group, members) = (&request.group, self.members.len());

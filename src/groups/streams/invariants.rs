@@ -65,7 +65,6 @@ mod tests {
             epoch: 0,
             target: &all.to_task_set(),
             owned: None,
-            is_joining: false,
             process: &process,
             owners: &owners,
         };

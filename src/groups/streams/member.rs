@@ -121,10 +121,6 @@ pub struct Member {
     pub profile: Arc<Profile>,
     pub current: Current,
     pub target: TaskSet,
-    /// Whether it was told to revoke tasks when it reported only those that it keeps. Such a member
-    /// need not report again, so its next heartbeat confirms the revocation. Not persisted, because
-    /// a member reports in full to a new coordinator.
-    pub has_reported_kept: bool,
     /// The changelog offset of each task. Not persisted, because the member reports it
     /// periodically.
     pub offsets: BTreeMap<Task, i64>,

@@ -4,8 +4,6 @@
 //! new tasks as their previous owners release them. A process never has a task twice, even as
 //! active and standby, because both would use the same state directory. Only the member that has a
 //! task can switch its role directly.
-//!
-//! As in a consumer group, only a report that follows the revocation confirms it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,8 +70,6 @@ pub struct Goal<'a> {
     pub target: &'a TaskSet,
     /// The tasks that the member reports owning, or `None` if the heartbeat omits them.
     pub owned: Option<&'a TaskSet>,
-    /// Whether the member is joining, and so has abandoned any assignment that it was applying.
-    pub is_joining: bool,
     pub process: &'a Arc<str>,
     pub owners: &'a Owners,
 }
@@ -106,7 +102,7 @@ pub fn next_assignment(current: &Current, goal: &Goal<'_>) -> Option<Current> {
         active: lost_active,
         standby: lost_standby,
     };
-    if !revoking.is_empty() && (!goal.is_joining || may_own(&revoking)) {
+    if !revoking.is_empty() && may_own(&revoking) {
         let next = current.advanced(epoch, MemberState::Unrevoked, kept, revoking);
         return Some(next).filter(|next| next != current);
     }

@@ -118,23 +118,20 @@ fn a_report_from_before_the_revocation_releases_no_partition() {
 }
 
 #[test]
-fn a_member_with_nothing_to_change_confirms_a_revocation_by_its_next_heartbeat() {
-    for (next_report, given) in [(None, vec![1]), (Some([0, 1]), vec![])] {
-        let mut world = World::new();
-        topic(&mut world, 2);
-        assert_eq!(world.reconcile("a", 0, &[]), (1, vec![0, 1]));
-        assert_eq!(world.reconcile("b", 0, &[]), (2, vec![]));
-        assert_eq!(world.reconcile("a", 1, &[0]), (1, vec![0]));
-        assert_eq!(world.reconcile("b", 2, &[]), (2, vec![]));
+fn a_revocation_is_repeated_to_a_member_that_still_reports_the_partition() {
+    let mut world = World::new();
+    topic(&mut world, 2);
+    assert_eq!(world.reconcile("a", 0, &[]), (1, vec![0, 1]));
+    assert_eq!(world.reconcile("b", 0, &[]), (2, vec![]));
+    assert_eq!(world.reconcile("a", 1, &[]), (1, vec![0]));
 
-        let next = ConsumerHeartbeat {
-            owned: next_report.map(|owned| partitions_of(&owned)),
-            ..heartbeat("a", 1, &[])
-        };
-        world.send_heartbeat(next).expect("a member");
+    let brief = ConsumerHeartbeat {
+        rebalance_timeout_ms: -1,
+        ..heartbeat("a", 1, &[0, 1])
+    };
+    let result = world.send_heartbeat(brief).expect("a member");
 
-        assert_eq!(world.reconcile("b", 2, &[]), (2, given));
-    }
+    assert_eq!(result.assigned, Some(partitions_of(&[0])));
 }
 
 #[test]

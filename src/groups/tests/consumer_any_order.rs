@@ -22,10 +22,12 @@ struct Client {
     owned: BTreeSet<i32>,
     /// Whether it applies an assignment only after its next heartbeat, as Java's consumer may.
     is_slow: bool,
-    /// The last assignment that a slow client has received.
+    /// The last assignment that it has received.
     received: BTreeSet<i32>,
     /// The assignment that a slow client is applying, even if a newer one arrives meanwhile.
-    applying: Option<BTreeSet<i32>>,
+    applying: BTreeSet<i32>,
+    /// The partitions of its last successful heartbeat. It omits them while they are unchanged.
+    reported: Option<BTreeSet<i32>>,
     /// `group.remote.assignor`
     assignor: Option<&'static str>,
     /// The token of the request in flight.
@@ -57,6 +59,10 @@ impl Client {
             let owned: Vec<i32> = self.owned.iter().copied().collect();
             let mut request = heartbeat(&self.id, self.epoch, &owned);
             request.assignor = self.assignor.map(Arc::from);
+            request.rebalance_timeout_ms = LONG_REBALANCE_MS;
+            if self.reported.as_ref() == Some(&self.owned) {
+                request.owned = None;
+            }
             return GroupRequest::Beat(Box::new(request));
         }
         match self.next {
@@ -74,24 +80,11 @@ impl Client {
         }
     }
 
-    /// Completes a slow client's reconciliation, and starts the next one.
-    fn reconcile(&mut self) {
-        if let Some(applied) = self.applying.replace(self.received.clone()) {
-            self.owned = applied;
-        }
-    }
-
-    /// Returns the partitions that it reads, or is about to read.
-    fn in_use(&self) -> BTreeSet<i32> {
-        let applying = self.applying.iter().flatten();
-        self.owned.iter().chain(applying).copied().collect()
-    }
-
     /// Drops all partitions and prepares to rejoin.
     fn restart(&mut self, keeps_id: bool) {
         self.owned.clear();
         self.received.clear();
-        self.applying = None;
+        self.applying.clear();
         self.epoch = 0;
         self.next = Next::Join;
         if self.is_classic && !keeps_id {
@@ -103,11 +96,18 @@ impl Client {
         match response {
             GroupResponse::Beaten(Ok(result)) => {
                 self.epoch = result.epoch;
+                self.reported = Some(self.owned.clone());
                 if let Some(assigned) = result.assigned {
                     self.received = assigned.into_values().flatten().collect();
                 }
                 if !self.is_slow {
                     self.owned = self.received.clone();
+                } else if (&self.received & &self.applying).is_subset(&self.owned)
+                    && !self.applying.is_subset(&self.owned)
+                {
+                    // The protocol cannot protect an assignment in progress of which the member
+                    // keeps nothing new, so the client abandons it and reports again.
+                    self.reported = None;
                 }
             }
             GroupResponse::Beaten(Err(GroupError::NotAvailable)) => {}
@@ -227,10 +227,16 @@ impl Walk {
             if client.is_classic && client.next == Next::Join {
                 client.owned.clear();
             }
+            // The protocol cannot protect an assignment in progress across a lost response.
+            if client.is_slow && client.epoch > 0 && client.reported.is_none() {
+                client.is_slow = false;
+                client.applying.clear();
+            }
             if client.is_slow {
-                client.reconcile();
+                client.owned = std::mem::replace(&mut client.applying, client.received.clone());
             }
             client.in_flight = Some(self.world.send(client.request(self.partitions)));
+            client.reported = None;
         }
     }
 
@@ -284,8 +290,9 @@ impl Walk {
         }
         let mut owners = BTreeMap::new();
         for (name, client) in &self.clients {
-            for number in client.in_use() {
-                let other = owners.insert(number, name);
+            let applying = client.applying.iter().filter(|_| client.reported.is_some());
+            for number in BTreeSet::from_iter(client.owned.iter().chain(applying)) {
+                let other = owners.insert(*number, name);
                 assert_eq!(other, None, "{number} has two owners: {:#?}", self.clients);
             }
         }

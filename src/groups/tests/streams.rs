@@ -144,25 +144,6 @@ fn members_divide_the_tasks_and_take_over_those_of_a_leaving_member() {
 }
 
 #[test]
-fn a_member_with_nothing_to_change_confirms_a_revocation_by_its_next_heartbeat() {
-    let mut world = ready(0);
-    let (first, none) = (task_set(&[0], &[]), TaskSet::default());
-    world.reconcile_tasks("a", 0, &none);
-    world.reconcile_tasks("b", 0, &none);
-
-    assert_eq!(world.reconcile_tasks("a", 2, &first), (2, first.clone()));
-    assert_eq!(world.reconcile_tasks("b", 3, &none), (3, none.clone()));
-    let unchanged = StreamsHeartbeat {
-        owned: None,
-        ..heartbeat("a", 2, &first)
-    };
-    world.streams_heartbeat(unchanged).expect("a member");
-
-    let given = task_set(&[1], &[]);
-    assert_eq!(world.reconcile_tasks("b", 3, &none), (3, given));
-}
-
-#[test]
 fn internal_topics_are_requested_and_tasks_are_assigned_once_they_exist() {
     let mut world = ready(0);
     world.groups.topics.remove("counts");

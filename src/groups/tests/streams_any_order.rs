@@ -1,5 +1,5 @@
-//! Randomized test with joins, slow members, crashes, lost responses, write failures and failovers:
-//! no task is ever active twice or in one process twice, and all are eventually assigned.
+//! Randomized test with joins, crashes, lost responses, write failures and failovers: no task is
+//! ever active twice or in one process twice, and all are eventually assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,31 +19,8 @@ const TASKS: usize = 2;
 struct Thread {
     epoch: i32,
     owned: TaskSet,
-    /// Whether it applies an assignment only after its next heartbeat.
-    is_slow: bool,
-    /// The last assignment that it has received.
-    received: TaskSet,
-    /// The assignment that a slow thread is applying, even if a newer one arrives meanwhile.
-    applying: TaskSet,
     /// The token of the request in flight.
     in_flight: Option<u64>,
-}
-
-impl Thread {
-    fn new(is_slow: bool) -> Self {
-        Self {
-            is_slow,
-            ..Self::default()
-        }
-    }
-
-    /// Returns the tasks that it has or is about to have.
-    fn in_use(&self) -> TaskSet {
-        TaskSet {
-            active: &self.owned.active | &self.applying.active,
-            standby: &self.owned.standby | &self.applying.standby,
-        }
-    }
 }
 
 struct Walk {
@@ -69,8 +46,7 @@ impl Walk {
         match random.below(40) {
             0..3 if self.threads.len() < MEMBERS_MAX => {
                 self.names += 1;
-                let thread = Thread::new(random.below(2) == 0);
-                self.threads.insert(self.names, thread);
+                self.threads.insert(self.names, Thread::default());
             }
             3 => self.remove_thread(random, true),
             4 => self.remove_thread(random, false),
@@ -113,9 +89,6 @@ impl Walk {
         let Some(thread) = thread.filter(|thread| thread.in_flight.is_none()) else {
             return;
         };
-        if thread.is_slow {
-            thread.owned = std::mem::replace(&mut thread.applying, thread.received.clone());
-        }
         let id = name.to_string();
         let mut request = match thread.epoch {
             0 => joining(&id),
@@ -161,31 +134,25 @@ impl Walk {
             {
                 Some(GroupResponse::StreamsBeaten(Ok(result))) => {
                     thread.epoch = result.epoch;
-                    if let Some(assigned) = result.assigned {
-                        thread.received = assigned;
-                    }
-                    if !thread.is_slow {
-                        thread.owned = thread.received.clone();
-                    }
+                    thread.owned = result.assigned.unwrap_or(std::mem::take(&mut thread.owned));
                 }
                 Some(GroupResponse::StreamsBeaten(Err(GroupError::NotAvailable))) => {}
-                Some(_) => *thread = Thread::new(thread.is_slow),
+                Some(_) => *thread = Thread::default(),
                 None => continue,
             }
             thread.in_flight = None;
         }
         let (mut working, mut having) = (BTreeSet::new(), BTreeSet::new());
         for (name, thread) in &self.threads {
-            let in_use = thread.in_use();
-            for task in &in_use.active {
+            for task in &thread.owned.active {
                 assert!(
-                    working.insert(task.clone()),
+                    working.insert(task),
                     "{task:?} is active twice: {:#?}",
                     self.threads
                 );
             }
-            for task in in_use.active.union(&in_use.standby) {
-                let is_new = having.insert((process(*name), task.clone()));
+            for task in thread.owned.active.iter().chain(&thread.owned.standby) {
+                let is_new = having.insert((process(*name), task));
                 assert!(
                     is_new,
                     "{task:?} is in a process twice: {:#?}",

@@ -30,7 +30,6 @@ impl World {
             epoch,
             target,
             owned: Some(owned),
-            is_joining: false,
             process: &process,
             owners: &owners,
         };
@@ -101,7 +100,6 @@ fn two_threads_of_a_process_never_have_one_task() {
             epoch: 3,
             target,
             owned: None,
-            is_joining: false,
             process: &process,
             owners,
         };

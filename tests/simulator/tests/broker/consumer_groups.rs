@@ -32,13 +32,12 @@ fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
     let revocation = join_request("a")
         .with_member_epoch(1)
         .with_topic_partitions(Some(vec![keeps]));
-    // The first report precedes the revocation, so only the second confirms it.
-    for (epoch, next_epoch) in [(1, 1), (1, 2), (2, 2)] {
+    for epoch in [1, 2] {
         let request = revocation.clone().with_member_epoch(epoch);
         let response = heartbeat(&mut broker, socket, &request);
         assert_eq!(
             (response.error_code, response.member_epoch),
-            (0, next_epoch),
+            (0, 2),
             "{response:?}"
         );
     }
