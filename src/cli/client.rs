@@ -152,15 +152,7 @@ impl Source {
         let order = [("sort", "requests_per_second"), ("order", "desc")];
         let query = Vec::from_iter(given.chain(order).chain([("limit", &*limit)]));
         let mut api = self.console.connect(connector)?;
-        let list = api.require("clients", &query)?;
-        if list["findings"].is_null() {
-            return Err(Failure::failed(format!(
-                "the node at {} runs an earlier release, which does not measure clients; name \
-                 another with --console URL",
-                api.url()
-            )));
-        }
-        Ok(list)
+        api.require("clients", &query)
     }
 }
 
@@ -190,7 +182,6 @@ fn list_text(list: &Value, is_selection: bool) -> String {
     for row in items(&list["rows"]) {
         let cell = |(_, pointer, kind): Field| match row.pointer(pointer) {
             Some(value) => figure(kind, value),
-            None if row["is_partial"] == true => figure(kind, &Value::Null),
             None => "-".to_owned(),
         };
         table.row(COLUMNS.map(cell).into());
@@ -233,9 +224,6 @@ fn description(row: &Value) -> String {
     let messages = items(&row["findings"]).filter_map(|finding| finding["message"].as_str());
     let mut lines = vec![heading, table.to_string()];
     lines.extend(messages.map(|message| format!("Finding: {}", escape::name(message))));
-    if row["is_partial"] == true {
-        lines.push("One of its nodes runs an earlier release, which measures less.".to_owned());
-    }
     lines.join("\n")
 }
 

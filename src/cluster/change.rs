@@ -82,7 +82,7 @@ pub enum ChangeKind {
     Access(Arc<AccessChange>),
     /// The identity object is stored, or a former prefix is emptied.
     Tier(TierCommand),
-    /// A node needs the records up to this timestamp deleted, or no longer does.
+    /// A request for space, as releases up to 0.6.0 have stored it. It has no effect.
     DiskCutoff {
         node: NodeId,
         cutoff: Option<WallMs>,

@@ -295,11 +295,6 @@ pub enum Command {
     SwitchShard(ShardSwitch),
     /// Records what a broker has done in the object store.
     Tier(TierCommand),
-    /// Sets or withdraws a node's cutoff: see `disk_cutoffs`.
-    SetDiskCutoff {
-        node: NodeId,
-        cutoff: Option<WallMs>,
-    },
 }
 
 impl Command {

@@ -3,8 +3,6 @@
 //! The commit rule is unchanged: a demoted node is simply kept out of every ISR that reaches min
 //! ISR without it. Its leaders go on sending it records, so it can join at once where it is needed.
 //! It gives up its leaderships by planned changes (`leader_transfer`).
-//!
-//! Release 0.5.0 ignores conditions, so they are dropped when such a node registers.
 
 use std::sync::Arc;
 
@@ -14,7 +12,6 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::Membership;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::replicas::ReplicaSet;
 use thalweg_base::condition::{Condition, DemotedBy, SlowCause};
 use thalweg_base::{NodeId, WallMs};
@@ -87,9 +84,6 @@ impl Metadata {
         if self.member(node).is_none() {
             return refused(format!("there is no node {}", node.0));
         }
-        if !self.supports(MetadataVersion::Release0_6) {
-            return refused("a demotion needs all nodes to run release 0.6 or later".to_owned());
-        }
         let (before, mut after) = (self.condition(node), self.condition(node));
         let by_operator = before.demoted_by.filter(|it| *it == DemotedBy::Operator);
         let is_last = || self.brokers().all(|it| it == node || self.is_demoted(it));
@@ -138,7 +132,7 @@ impl Metadata {
 
     /// Returns the condition of a node that is being fenced, if it has stopped cleanly.
     pub(super) fn condition_after_fencing(&self, node: NodeId) -> Option<(NodeId, Condition)> {
-        let is_stopped = self.is_leaving(node) && self.supports(MetadataVersion::Release0_6);
+        let is_stopped = self.is_leaving(node);
         let before = self.condition(node);
         is_stopped.then_some((
             node,
@@ -151,13 +145,10 @@ impl Metadata {
 
     pub(super) fn apply_condition(&mut self, membership: &Membership) {
         let conditions = &mut self.members.conditions;
-        if let Some((node, facts)) = &membership.node {
+        if let Some((node, _)) = &membership.node {
             conditions
                 .entry(*node)
                 .and_modify(|it| it.is_stopped = false);
-            if !facts.supports(MetadataVersion::Release0_6) {
-                conditions.clear();
-            }
         }
         conditions.extend(membership.condition);
         conditions.retain(|_, it| *it != Condition::default());
@@ -258,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_demotion_outlasts_a_recovery_and_a_restart_but_not_a_downgrade() {
+    fn an_operators_demotion_outlasts_a_recovery_and_a_restart() {
         let mut world = world();
         apply(&mut world, A, ConditionCommand::Demote);
         apply(&mut world, A, slow(false, 0));
@@ -266,12 +257,6 @@ mod tests {
         world.fence(&[A]);
         world.start(A);
         assert!(world.metadata.is_demoted(A));
-
-        world.fence(&[B]);
-        world.start_with(B, |it| it.level = crate::OLDEST_PEER.version.level());
-
-        let after = apply(&mut world, A, ConditionCommand::Demote);
-        assert_eq!(after, Condition::default());
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(super) struct ChangeRecord {
     /// The term of a `ControllerEpoch`. Earlier releases ignore it, and read `QuorumMoved`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
-    /// A `TierCommand::NoteLoaded`. Release 0.5.0 ignores it, and reads the present identity.
+    /// A `TierCommand::NoteLoaded`, which is stored beside a repeated `TierCommand::SetIdentity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded: Option<LoadedPartitions>,
 }

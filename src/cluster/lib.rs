@@ -50,7 +50,6 @@ pub mod voter_racks;
 pub mod voting;
 
 mod demotion;
-mod disk_cutoffs;
 mod durability;
 mod election_by_partition;
 mod encode;
@@ -94,7 +93,7 @@ pub use mixed_shards::NodeShard;
 pub use moves::Move;
 pub use name::{BadTopicName, check_topic_name};
 pub use ownership::MetadataOwner;
-pub use quorum_log::{QuorumLog, QuorumMessage, enrolled_level};
+pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};

@@ -258,7 +258,7 @@ impl Metadata {
         Ok(next_version(changed))
     }
 
-    /// Shrinks the ISR by `node` at the leader's request. A leader that names itself resigns.
+    /// Shrinks the ISR by `node` at the leader's request.
     pub(super) fn shrink_isr(
         &self,
         set: SetId,
@@ -268,11 +268,7 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         if changed.leader == Some(node) {
-            // A leader resigns in this way while the cluster has a node of release 0.5.0.
-            return match changed.has_min_isr() {
-                true => Err(Refusal::NotAReplica { node }),
-                false => self.step_down(set, changed.epoch),
-            };
+            return Err(Refusal::NotAReplica { node });
         }
         match has_lost {
             true if changed.may_lead(node) => changed.mark_suspect(node),

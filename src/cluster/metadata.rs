@@ -67,7 +67,6 @@ pub struct Metadata {
     /// The number of changes that have moved partitions to another shard of a single node.
     pub(super) shard_switches: u32,
     pub(super) history: History,
-    pub(super) disk_cutoffs: BTreeMap<NodeId, WallMs>,
     pub(super) tiers: Tiers,
     /// The name of the topic that has each tier id.
     pub(super) tiered_topics: BTreeMap<TierId, Arc<str>>,
@@ -100,7 +99,6 @@ impl Default for Metadata {
             access: AccessState::default(),
             shard_switches: 0,
             history: History::default(),
-            disk_cutoffs: BTreeMap::new(),
             tiers: Tiers::default(),
             tiered_topics: BTreeMap::new(),
         }
@@ -150,7 +148,7 @@ impl Metadata {
             }
             ChangeKind::RetentionClock { at } => self.retention_clock = Some(*at),
             ChangeKind::Access(change) => self.access.apply(change),
-            ChangeKind::DiskCutoff { node, cutoff } => self.apply_disk_cutoff(*node, *cutoff),
+            ChangeKind::DiskCutoff { .. } => {}
             ChangeKind::Tier(command) => self.apply_tier(command),
             ChangeKind::ControllerEpoch { term } => {
                 self.history.begin_epoch(due, &self.cluster_id, *term);

@@ -18,8 +18,8 @@ use super::metadata::Metadata;
 
 /// The oldest release that may run in one cluster with this one. `peers` refuses older nodes.
 pub const OLDEST_PEER: Release = Release {
-    name: "0.5.0",
-    version: MetadataVersion::Tiering,
+    name: "0.6.0",
+    version: MetadataVersion::Release0_6,
 };
 
 /// A release of Thalweg.
@@ -42,16 +42,15 @@ pub enum MetadataVersion {
     /// Clean elections that count as proof after a restart too, set-aside copies that expire, and
     /// retention defaults that only the running brokers decide. Release 0.4.0 has this version.
     FaultModel = 15,
-    /// Tiered storage, retention by the size of the disk, and the replacement of dead nodes.
-    Tiering = 16,
-    /// Followers that request log start offsets from their leaders when their disks need space,
-    /// tiered partitions whose first load is noted, and slow and demoted nodes.
+    /// What `OLDEST_PEER` supports, and so every running node.
     Release0_6 = 17,
+    /// Registrations that name what protects and keeps the cluster's data (`safeguards`).
+    Release0_7 = 18,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::Release0_6;
+    pub const LATEST: Self = Self::Release0_7;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {

@@ -80,8 +80,6 @@ struct HeadRecord {
     history: History,
     #[serde(default, skip_serializing_if = "Tiers::is_empty")]
     tiers: Tiers,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    disk_cutoffs: Vec<(NodeId, WallMs)>,
 }
 
 fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
@@ -132,7 +130,6 @@ impl Writer {
             shard_switches: metadata.shard_switches,
             history: metadata.history.clone(),
             tiers: metadata.tiers.clone(),
-            disk_cutoffs: metadata.disk_cutoffs.clone().into_iter().collect(),
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
             } else {
@@ -265,7 +262,6 @@ impl<'a> Part<'a> {
                 metadata.shard_switches = head.shard_switches;
                 metadata.history = head.history;
                 metadata.tiers = head.tiers;
-                metadata.disk_cutoffs = head.disk_cutoffs.into_iter().collect();
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }

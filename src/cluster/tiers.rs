@@ -24,8 +24,7 @@ pub struct Tiers {
     /// The prefixes of topics that are deleted or no longer tiered. No other prefix is deleted.
     pub tombstones: BTreeSet<TierId>,
     /// For each topic that was tiered after its creation, the partitions that a leader has loaded.
-    /// The bucket has had their log start since, so an empty listing is a wrong one. Release 0.5.0
-    /// ignores this field.
+    /// The bucket has had their log start since, so an empty listing is a wrong one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     loaded: BTreeMap<TierId, BTreeSet<u32>>,
 }
@@ -46,7 +45,7 @@ pub enum TierCommand {
     SetIdentity(TierId),
     /// Removes the tombstone of a prefix that the proposer has emptied.
     RemoveTombstone(TierId),
-    /// Needs `MetadataVersion::Release0_6`.
+    /// Adds to `Tiers::loaded`.
     NoteLoaded(LoadedPartitions),
 }
 
@@ -97,7 +96,6 @@ impl Metadata {
                 self.tiers.identity.is_none() && self.has_tiered_topics()
             }
             TierCommand::RemoveTombstone(id) => self.tiers.tombstones.contains(id),
-            // It may be repeated, because a node that has run 0.5.0 meanwhile may have dropped it.
             TierCommand::NoteLoaded(it) => {
                 self.tiers.identity == Some(it.identity) && self.tiered_topics.contains_key(&it.id)
             }

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::metadata_version::MetadataVersion;
 use super::topic::{INTERNAL_TOPICS, Topic};
 use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, ShardId};
@@ -73,18 +72,12 @@ impl Metadata {
         }
     }
 
-    /// Refuses `shard.count` where it would have no effect, and beside release 0.5.0, which cannot
-    /// read metadata with that key.
+    /// Refuses `shard.count` where it would have no effect.
     pub(super) fn check_shard_count(&self, topic: &str, set: &Overrides) -> Result<(), Refusal> {
-        let why = if !set.contains_key(SHARD_COUNT) {
+        if !set.contains_key(SHARD_COUNT) || !INTERNAL_TOPICS.contains(&topic) {
             return Ok(());
-        } else if INTERNAL_TOPICS.contains(&topic) {
-            "does not apply to internal topics, whose partitions stay on their shards"
-        } else if self.has_node_below(MetadataVersion::Release0_6) {
-            "needs all nodes to run release 0.6 or later"
-        } else {
-            return Ok(());
-        };
+        }
+        let why = "does not apply to internal topics, whose partitions stay on their shards";
         let why = format!("{SHARD_COUNT} {why}").into();
         Err(Refusal::NotPossible { why })
     }

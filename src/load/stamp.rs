@@ -26,7 +26,7 @@ pub struct Writer(u64);
 
 impl Writer {
     pub fn random() -> Self {
-        // Release 0.5.0 writes 0, which is also common in other producers' values.
+        // Zero is common in other producers' values.
         Self((Uuid::new_v4().as_u64_pair().0 >> POSITION_BITS).max(1))
     }
 

@@ -2,7 +2,7 @@
 
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
-use thalweg_cluster::{ListenerAddress, MetadataVersion, Recovery};
+use thalweg_cluster::{ListenerAddress, OLDEST_PEER, Recovery};
 use thalweg_runtime::TlsProfile;
 
 /// The nodes of the cluster, and this node's identity among them.
@@ -78,10 +78,10 @@ impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-    /// Returns false only for a simulated node of an earlier release, which neither sends its level
-    /// in the handshake nor refuses a peer.
-    pub(crate) fn is_this_release(&self) -> bool {
-        self.level == MetadataVersion::LATEST.level()
+    /// Returns false only for a simulated node of a release before `OLDEST_PEER`, which neither
+    /// sends its level in the handshake nor refuses a peer.
+    pub(crate) fn sends_level(&self) -> bool {
+        self.level >= OLDEST_PEER.version.level()
     }
 
     /// Returns the configured address of a node.

@@ -43,7 +43,7 @@ impl Peers {
 
     /// Appends this node's level of `MetadataVersion` to a purpose.
     pub(crate) fn append_level(&self, frame: &mut Vec<u8>) {
-        if self.config.is_this_release() {
+        if self.config.sends_level() {
             frame.extend(self.config.level.to_le_bytes());
         }
     }
@@ -160,7 +160,7 @@ impl Peers {
         if remote.from != local.to || !self.is_proven(&remote, &local, proof) {
             return Err("it has another secret, or an unexpected node id");
         }
-        let mut greetings = Greetings {
+        let greetings = Greetings {
             local,
             remote,
             purpose,
@@ -172,10 +172,6 @@ impl Peers {
         }
         let proof = prove(&self.config.secret, &greetings.local, &greetings.remote);
         self.send(id, vec![proof.to_vec().into()], now);
-        if after_proof.is_empty() {
-            // The node has ignored the purpose, and is refused for that.
-            greetings.purpose = Purpose::Probe;
-        }
         self.complete(id, &greetings, now);
         Ok(())
     }
@@ -240,7 +236,7 @@ impl Peers {
 
     /// Records and logs that a node gets no link, because its release is too old.
     pub(crate) fn refuse_older(&mut self, node: NodeId, now: Ticks) {
-        self.older.refused.get_or_insert(node);
+        self.older_node.get_or_insert(node);
         if self.shard == ShardId::ZERO && self.may_warn(node, now) {
             thalweg_base::error!("{}", older_node_refusal(node));
         }
@@ -436,11 +432,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_refused_without_a_purpose_or_with_a_level_below_the_oldest_peer() {
+    fn a_node_is_refused_without_a_level_or_with_one_below_the_oldest_peer() {
         let oldest = OLDEST_PEER.version.level() as u8;
         for (purpose, is_refused) in [
             (&[][..], true),
-            (&[1], false),
+            (&[1], true),
             (&[1, oldest - 1, 0], true),
             (&[1, oldest, 0], false),
         ] {

@@ -92,7 +92,6 @@ use hello::invalid_hello_reason;
 use isolation::LeftOut;
 use kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, JOINED, is_control};
 use migration::Migrations;
-use older_nodes::OlderNodes;
 
 const WARNING_INTERVAL: Span = Span::seconds(60);
 
@@ -151,7 +150,8 @@ pub struct Peers {
     plaintext_warnings: BTreeMap<NodeId, LogThrottle>,
     contacts: BTreeMap<NodeId, Contact>,
     discovery: Discovery,
-    older: OlderNodes,
+    /// The first node that was refused for its release.
+    older_node: Option<NodeId>,
     /// Dials in flight. One for a records connection names its control connection.
     dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
     dial_failures: DialFailures,
@@ -185,7 +185,7 @@ impl Peers {
             shard,
             contacts: others.map(|peer| (peer.node, Contact::new())).collect(),
             discovery: Discovery::new(local_node, &config.peers),
-            older: OlderNodes::default(),
+            older_node: None,
             config,
             pool,
             cluster: String::new(),

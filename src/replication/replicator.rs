@@ -283,7 +283,6 @@ impl Replicator {
         self.inputs += 1;
         self.version = metadata.version();
         storage.partitions.has_older_nodes = !metadata.supports(MetadataVersion::FaultModel);
-        self.resignations.may_step_down = metadata.supports(MetadataVersion::Release0_6);
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         (self.throttle).on_metadata(metadata, &self.index, self.local_node);

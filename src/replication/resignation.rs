@@ -50,8 +50,6 @@ impl Isolation {
 pub struct Resignations {
     count: u32,
     last: Ticks,
-    /// Whether the controller knows `IsrChange::StepDown`.
-    pub may_step_down: bool,
     /// The leaderships that this shard has given up, until their sets have later epochs.
     pub stepped_down: BTreeSet<(SetId, LeaderEpoch)>,
 }
@@ -116,15 +114,12 @@ impl Replicator {
         }
         // A link that lasts may just be slow. The ISR shrinks by its timeouts if it is not.
         let have_links_failed = links.flatten().all(|it| it.since > since);
-        if self.resignations.may_step_down && (have_links_failed || !set.has_min_isr()) {
+        if have_links_failed || !set.has_min_isr() {
             let (set, epoch) = (set.id, set.epoch);
             if self.resignations.stepped_down.insert((set, epoch)) {
                 self.resignations.note(now);
                 self.proposals.push(IsrChange::StepDown { set, epoch });
             }
-        } else if !set.has_min_isr() {
-            self.resignations.note(now);
-            (self.proposals).extend(state.propose_isr_shrink(self.local_node));
         }
     }
 }

@@ -10,8 +10,7 @@ use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, Offset, Partitions};
 
 impl Replicator {
-    /// Sends each log start offset to its partition's leader, if this shard follows one. All nodes
-    /// must support `MetadataVersion::Release0_6`.
+    /// Sends each log start offset to its partition's leader, if this shard follows one.
     pub fn request_space(&mut self, partitions: &Partitions, starts: &[(StreamId, Offset)]) {
         let mut by_set: BTreeMap<SetId, Vec<(StreamId, Offset)>> = BTreeMap::new();
         for (stream, start) in starts.iter().copied() {

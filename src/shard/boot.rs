@@ -159,9 +159,6 @@ impl Shard {
         };
         if let (Some(cluster), Some(controller)) = (&mut shard.cluster, &shard.controller) {
             cluster.peers.has_lost_metadata = controller.has_lost();
-            if let Some(stored) = shard.metadata.image() {
-                cluster.peers.follow_releases(stored, boot.now.ticks);
-            }
         }
         if shard.cluster.is_none() {
             shard.replicas.tiering.on_metadata_confirmed(Ticks::MAX);

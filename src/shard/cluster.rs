@@ -17,7 +17,7 @@ use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::voting::Voting;
-use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, Topic, enrolled_level};
+use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, Topic};
 use thalweg_journal::Journal;
 use thalweg_peers::{FencedLeaders, LinkEvent, MembershipLog, Peers, StartupWaitLog};
 use thalweg_replication::{
@@ -175,9 +175,6 @@ impl ClusterState {
             self.peers.send_to(node, message.encode(), now.ticks);
         }
         if let Some(quorum) = quorum {
-            // An empty node learns the releases of its peers from their metadata. This must precede
-            // its registration, which is among these messages.
-            self.peers.follow_releases(quorum.metadata(), now.ticks);
             for (node, message) in quorum.take_messages() {
                 let message = PeerMessage::Raft(message.into());
                 self.peers.send_to(node, message.encode(), now.ticks);
@@ -381,9 +378,6 @@ impl Shard {
         self.turn.timers.set(cluster.tick_at, Timer::Peers);
         let metadata = self.metadata.image();
         let version = metadata.map_or(0, Metadata::version);
-        if let Some(metadata) = metadata.filter(|_| self.controller.is_none()) {
-            cluster.peers.follow_releases(metadata, now);
-        }
         cluster.peers.note_version(version, now);
         let process_of = |node| Some(metadata?.member(node)?.process);
         cluster.peers.set_registered(process_of);
@@ -510,9 +504,6 @@ impl Shard {
                 let Some(controller) = &mut self.controller else {
                     return;
                 };
-                if enrolled_level(&message).is_some_and(|it| !peers.admit(from, it, now.ticks)) {
-                    return;
-                }
                 controller.set_time(now.ticks);
                 if controller.is_undecided() && !controller.was_standalone() {
                     // A quorum leader is admitting this node.

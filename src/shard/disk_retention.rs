@@ -17,7 +17,7 @@ use crate::message::{DiskMessage, Message};
 use crate::timers::Timer;
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
 use thalweg_base::{Metric, Reading, ShardId, Span, Ticks, is_planted};
-use thalweg_cluster::{Command, INTERNAL_TOPICS, Metadata};
+use thalweg_cluster::{INTERNAL_TOPICS, Metadata};
 use thalweg_log::{DiskMark, DiskPlan, DiskPlanner, DiskReport, DiskSurvey, RetentionTime};
 
 const CHECK_INTERVAL: Span = Span::millis(500);
@@ -30,8 +30,6 @@ const HELD: &str = "A disk is above log.retention.disk.percent, and has no more 
 const UNREACHABLE: &str = "Other files and spared topics alone keep a disk above \
     log.retention.disk.percent, so records go only when it is nearly full. Enlarge it, delete \
     topics or other files, or raise the mark.";
-const OLDER_NODES: &str = "A disk is above log.retention.disk.percent, which deletes nothing \
-    until all nodes are upgraded.";
 
 static AGE: Metric = Metric::gauge(
     "thalweg_retention_disk_age_seconds",
@@ -58,10 +56,8 @@ pub struct DiskRetention {
 impl Shard {
     /// Starts the timer if it is needed. Call when the metadata has changed.
     pub(crate) fn watch_disk(&mut self) {
-        let node = self.config.node;
-        let is_needed = |it: &Metadata| it.has_disk_cutoff(node) || it.has_tiered_topics();
         let limits = &self.replicas.partitions.disk_limits;
-        let is_needed = self.metadata.image().is_some_and(is_needed)
+        let is_needed = (self.metadata.image()).is_some_and(Metadata::has_tiered_topics)
             || limits.has_requests()
             || limits.deleted_records > self.disk_retention.logged.0;
         let percent = self.disk_percent();
@@ -81,14 +77,13 @@ impl Shard {
         let percent = self.disk_percent();
         // Producers that outrun this check wait for the deletion, instead of being refused.
         let plan = self.disk_retention.plan;
-        let may_free = self.accepts_space_requests() && (plan.is_freeing || !plan.is_held);
+        let may_free = plan.is_freeing || !plan.is_held;
         (self.replicas.journal).expect_trims(percent.is_some() && may_free);
         let Some(clock) = self.replicas.retention.clock else {
             return;
         };
         let time = clock.read(self.turn.now);
         self.update_disk_limits();
-        self.withdraw_disk_cutoff();
         if let Some(percent) = percent {
             self.report_disk(time);
             self.plan_disk(percent, time);
@@ -168,15 +163,13 @@ impl Shard {
         let (mark, now) = (DiskMark { percent, min_ms }, (time.at, time.ticks));
         let planner = &mut self.disk_retention.planner;
         let plans = planner.plan(&self.config.file_systems, mark, now);
-        let is_accepted = self.accepts_space_requests();
-        if is_accepted && plans[0].is_deleting && !self.has_deleted_recently() {
+        if plans[0].is_deleting && !self.has_deleted_recently() {
             thalweg_base::warn!(
                 "a disk has reached log.retention.disk.percent, so the oldest records of its \
                  partitions are deleted before their retention ends"
             );
         }
-        for (shard, mut plan) in (0..).zip(plans) {
-            plan.step = plan.step.filter(|_| is_accepted);
+        for (shard, plan) in (0..).zip(plans) {
             self.send_disk_message(ShardId(shard), DiskMessage::Plan(plan));
         }
     }
@@ -190,15 +183,6 @@ impl Shard {
         }
         for (stream, start) in starts {
             partitions.request_space(stream, start);
-        }
-    }
-
-    /// Withdraws the cutoff that an earlier release has stored for this node.
-    fn withdraw_disk_cutoff(&mut self) {
-        let (node, cutoff) = (self.config.node, None);
-        let is_stored = (self.metadata.image()).is_some_and(|it| it.has_disk_cutoff(node));
-        if is_stored && self.id == ShardId::ZERO {
-            self.propose_detached([Command::SetDiskCutoff { node, cutoff }]);
         }
     }
 
@@ -218,10 +202,6 @@ impl Shard {
     fn has_deleted_recently(&self) -> bool {
         let (state, now) = (&self.disk_retention, self.turn.now.ticks);
         (state.deleted_at).is_some_and(|at| now.since(at) < REPORT_INTERVAL)
-    }
-
-    fn accepts_space_requests(&self) -> bool {
-        (self.metadata.image()).is_some_and(Metadata::accepts_space_requests)
     }
 
     /// Returns `log.retention.disk.percent`, unless it is off.
@@ -246,22 +226,14 @@ impl Shard {
 
     /// Returns the bytes that each of the node's disks could free now, if the key is set.
     pub(crate) fn deletable_bytes(&self) -> Option<u64> {
-        (self.disk_retention.plan.deletable_bytes).filter(|_| self.accepts_space_requests())
+        self.disk_retention.plan.deletable_bytes
     }
 
     /// Returns why a disk stays above its mark, if one does.
     pub(crate) fn disk_hold(&self) -> Option<String> {
         let plan = self.disk_retention.plan;
-        let holds = [
-            (
-                plan.is_freeing && !self.accepts_space_requests(),
-                OLDER_NODES,
-            ),
-            (plan.is_unreachable, UNREACHABLE),
-            (plan.is_held, HELD),
-        ];
-        let hold = holds.into_iter().find(|(applies, _)| *applies);
-        hold.map(|(_, text)| text.to_owned())
+        let unreachable = plan.is_unreachable.then_some(UNREACHABLE);
+        (unreachable.or(plan.is_held.then_some(HELD))).map(str::to_owned)
     }
 
     /// Returns the tagged field `DISK_RETENTION`, if the key is set.
@@ -269,7 +241,7 @@ impl Shard {
         let json = serde_json::json!({
             "percent": self.disk_percent()?,
             "age_ms": self.disk_retention.plan.age_ms,
-            "is_deleting": self.has_deleted_recently() && self.accepts_space_requests(),
+            "is_deleting": self.has_deleted_recently(),
         });
         Some(json.to_string().into())
     }

@@ -19,7 +19,7 @@ use super::store::{Kind, Purpose, Response, unexpected_output};
 use super::tiering::{Context, Tiering, state_of};
 use super::writes::Write;
 use thalweg_base::{Ticks, is_planted};
-use thalweg_cluster::{LoadedPartitions, Metadata, MetadataVersion, TierCommand};
+use thalweg_cluster::{LoadedPartitions, Metadata, TierCommand};
 use thalweg_journal::StreamId;
 use thalweg_log::{Leadership, Offset, Partitions, TierId};
 use thalweg_runtime::store::{StoreError, StoreOp, StoreOutput};
@@ -337,8 +337,7 @@ impl Tiering {
 /// Returns whether the partition's records stay local until the metadata has noted its load. A
 /// later leader would otherwise take an empty listing for its first one.
 pub(super) fn awaits_note(metadata: &Metadata, id: TierId, loaded: &Loaded) -> bool {
-    let is_mixed = metadata.has_node_below(MetadataVersion::Release0_6);
-    !is_mixed && !metadata.is_start_in_bucket(id, loaded.partition)
+    !metadata.is_start_in_bucket(id, loaded.partition)
 }
 
 pub(super) fn find_partition(metadata: &Metadata, leadership: Leadership) -> Option<Place> {

@@ -24,8 +24,7 @@ pub struct DiskReport {
     pub used: DiskUse,
     /// Whether a shard refuses records for lack of space.
     pub is_full: bool,
-    /// The node's other faults. Release 0.5.0 reports none.
-    #[serde(default)]
+    /// The node's other faults.
     pub faults: Vec<Fault>,
 }
 

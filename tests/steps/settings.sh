@@ -41,8 +41,8 @@ size() { # by default, with --long
 : "${COMPARED_WORK:=$(size transactions 'transactions compaction rebalance heartbeats')}"
 : "${COMPARED_APPLICATIONS=$(size '' 'java_streams copiers')}"
 
-: "${RELEASED:=c433d6c1}"        # the commit of the last release, which is the oldest peer
-: "${RELEASED_BEFORE:=0edef7cb}" # and of the one before it, whose nodes are refused
+: "${RELEASED:=62e8fd3f}"        # the commit of the last release, which is the oldest peer
+: "${RELEASED_BEFORE:=c433d6c1}" # and of the one before it, whose nodes are refused
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${CHANGED_SECONDS:=420}" # the budget that changed paths may add to a run of CI

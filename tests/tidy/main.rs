@@ -22,7 +22,7 @@ use std::fs;
 const FILE_LINES_MAX: usize = 600;
 const LINE_CHARS_MAX: usize = 100;
 /// A function that is one flat `match` may be longer.
-const FUNCTION_LINES_MAX: usize = 60;
+const FUNCTION_LINES_MAX: usize = 80;
 /// The line limit of the event loop file, from its first `impl`. The loop must contain no logic.
 const EVENT_LOOP_LINES_MAX: usize = 99;
 

@@ -19,8 +19,6 @@ const METHOD_KEYS: [&str; 6] = [
     "pin",
     "payload-file",
 ];
-/// The settings for which release 0.5.0 has written a preset's value, and not the effective one.
-const UNKNOWN_OF_OLD_KEYS: [&str; 2] = ["in-flight", "request-batches"];
 /// The figures that are shown even without a limit.
 const SHOWN: [Measure; 3] = [Measure::RATE, Measure::P50, Measure::P99];
 
@@ -61,10 +59,6 @@ impl Regressions {
         broker: Option<&str>,
         limits: &[Limit],
     ) -> Result<Self, Failure> {
-        let mut ignored = METHOD_KEYS.to_vec();
-        if old.version.is_none() || new.version.is_none() {
-            ignored.extend(UNKNOWN_OF_OLD_KEYS);
-        }
         let (before, after) = (loads(old, broker)?, loads(new, broker)?);
         let mut result = Self {
             table: Table::default(),
@@ -74,7 +68,7 @@ impl Regressions {
         result.table.headings = headings.map(str::to_owned).to_vec();
         for load in &before {
             let unlike =
-                |it: &Load| differences(&load.first.settings, &it.first.settings, &ignored);
+                |it: &Load| differences(&load.first.settings, &it.first.settings, &METHOD_KEYS);
             let nearest = after.iter().map(|it| (unlike(it), it));
             // Variants of an ignored key are told apart only by their labels.
             let rank =
@@ -203,7 +197,7 @@ fn loads<'a>(document: &'a Document, broker: Option<&str>) -> Result<Vec<Load<'a
 /// Says what each report has measured, and where.
 fn notes(both: [(&Document, &Report); 2]) -> Vec<String> {
     let describe = |(age, (document, report)): (&str, (&Document, &Report))| {
-        let loadgen = document.version.as_deref().unwrap_or("0.5.0 or older");
+        let loadgen = &document.version;
         let kafka = document.kafka_version.as_ref();
         let kafka = kafka.filter(|_| report.broker_name.starts_with("kafka"));
         let mut report = report.clone();

@@ -37,8 +37,7 @@ impl From<&ApiVersionsResponse> for Identity {
         let is_thalweg = tags.contains_key(&BROKER_IDS_OF_NODES);
         let version = if is_thalweg {
             let release = tags.get(&RELEASE_TAG).map(|it| String::from_utf8_lossy(it));
-            let release = release.unwrap_or("0.5.0 or older".into());
-            Some(format!("Thalweg {}", release.escape_debug()))
+            release.map(|it| format!("Thalweg {}", it.escape_debug()))
         } else {
             // Kafka's protocol has no release number, but each release raises this feature.
             let mut features = response.supported_features.iter();

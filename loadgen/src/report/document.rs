@@ -1,4 +1,4 @@
-//! Reads the JSON file of a command, also that of release 0.5.0.
+//! Reads the JSON file of a command.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use thalweg_load::process::Machine;
 
 use super::Report;
 use crate::base::files::read_text;
-use crate::workload::settings::{Entries, Settings};
+use crate::workload::settings::Entries;
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
@@ -20,10 +20,9 @@ pub struct Document {
     pub machine: Machine,
     pub date: String,
     pub command: Vec<String>,
-    /// The version of loadgen. Release 0.5.0 does not record it.
-    pub version: Option<String>,
+    /// The version of loadgen.
+    pub version: String,
     pub kafka_version: Option<String>,
-    settings: Entries,
     pub search: Option<IgnoredAny>,
     pub reports: Vec<Report>,
     #[serde(default)]
@@ -31,7 +30,6 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads a file, and gives each of its reports its effective settings.
     pub fn read(file: &Path) -> Result<Self, String> {
         Self::parse(
             &file.display().to_string(),
@@ -40,16 +38,10 @@ impl Document {
     }
 
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
-        let unreadable = |error| format!("{name} is not a report of loadgen --json: {error}");
-        let mut document: Self = serde_json::from_str(text).map_err(unreadable)?;
+        let mut document: Self = serde_json::from_str(text).map_err(|error| {
+            format!("{name} is not a report of loadgen --json, version 0.6 or later: {error}")
+        })?;
         name.clone_into(&mut document.name);
-        document.settings.retain(|_, value| !value.is_null());
-        for report in &mut document.reports {
-            if report.settings.is_empty() {
-                let given = serde_json::from_value(document.settings.clone().into());
-                report.set_settings(&of_old_report(given.map_err(unreadable)?, report));
-            }
-        }
         Ok(document)
     }
 
@@ -75,20 +67,6 @@ impl Document {
             false => Ok(()),
         }
     }
-}
-
-/// Completes the settings that release 0.5.0 has written with what its report shows.
-fn of_old_report(mut settings: Settings, report: &Report) -> Settings {
-    if let Some(guarantees) = &report.guarantees {
-        (settings.acks, settings.idempotent) = (Some(guarantees.acks), Some(guarantees.idempotent));
-    }
-    // `sweep` and `scale` wrote only the settings that their steps had in common.
-    if settings.load.is_none() {
-        settings.rate = report.rate_wanted.map(|it| it as u64);
-    }
-    let step = report.name.strip_prefix("partitions-");
-    settings.partitions = step.and_then(|it| it.parse().ok()).or(settings.partitions);
-    settings
 }
 
 /// Lists the settings that differ, such as `linger-ms is 1 and 5`.

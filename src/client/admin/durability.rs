@@ -26,7 +26,7 @@ impl Durability {
         }
     }
 
-    /// Adds this mode's keys to `configs` unless already set.
+    /// Adds this mode's `flush.messages` to `configs` unless it is set.
     ///
     /// # Errors
     /// The `KEY=VALUE` of a config that implies the other mode.
@@ -34,15 +34,12 @@ impl Durability {
         if let Some((key, value)) = configs.iter().find(|it| self.conflicts_with(&it.0, &it.1)) {
             return Err(format!("{key}={value}"));
         }
-        let keys: &[_] = match self {
-            // Without `flush.ms`, `log.flush.interval.ms` would relax the topic in release 0.5.0.
-            Self::Flushed => &[(FLUSH_MESSAGES, 1), (FLUSH_MS, UNLIMITED)],
-            Self::Relaxed => &[(FLUSH_MESSAGES, UNLIMITED)],
+        let messages = match self {
+            Self::Flushed => 1,
+            Self::Relaxed => UNLIMITED,
         };
-        for (key, value) in keys {
-            if !configs.iter().any(|it| it.0 == *key) {
-                configs.push(((*key).to_owned(), value.to_string()));
-            }
+        if !configs.iter().any(|(key, _)| key == FLUSH_MESSAGES) {
+            configs.push((FLUSH_MESSAGES.to_owned(), messages.to_string()));
         }
         Ok(())
     }

@@ -164,8 +164,6 @@ impl Reason {
 /// Why the balancer starts no move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hold {
-    /// Only a controller of release 0.5.0 reports this.
-    OlderVersion,
     /// The node is fenced or shutting down, or its storage is offline.
     Missing(NodeId),
     Emptying(NodeId),
@@ -191,7 +189,6 @@ impl Hold {
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OlderVersion => write!(f, "the upgrade of all nodes"),
             Self::Missing(node) => write!(f, "node {} to be up, with working disks", node.0),
             Self::Emptying(node) => write!(f, "node {} to be emptied", node.0),
             Self::UnderReplicated => write!(f, "all replicas to be in sync"),

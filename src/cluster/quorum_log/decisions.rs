@@ -1,20 +1,9 @@
 //! The controller's decisions: it validates each command, and proposes the change to Raft.
 
-use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, PROPOSE, QuorumLog, Verdict};
+use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, QuorumLog, Verdict};
 use crate::balance::BalanceCommand;
 use crate::encode::encode_change;
 use crate::metadata::Metadata;
-
-/// Returns the level with which the sender of a quorum message asks to be registered, or `None` for
-/// any other message.
-pub fn enrolled_level(message: &[u8]) -> Option<u16> {
-    let mut bytes = In(message.strip_prefix(&[PROPOSE])?);
-    let _id = bytes.u64()?;
-    match serde_json::from_slice(bytes.0).ok()? {
-        Command::EnrollNode { facts, .. } => Some(facts.level),
-        _ => None,
-    }
-}
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.

@@ -23,7 +23,6 @@ mod storage;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use self::decisions::enrolled_level;
 pub use self::recover::BootJournal;
 
 use self::forward::PendingCommand;

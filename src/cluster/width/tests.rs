@@ -259,18 +259,6 @@ fn added_shards_get_whole_parts_of_topics_so_that_none_gets_wider() {
 }
 
 #[test]
-fn the_key_is_refused_beside_the_last_release() {
-    let mut nodes = Nodes::new(3, 4);
-    nodes.create("t", 8, None);
-    nodes.world.fence(&[FIRST]);
-    (nodes.world).start_with(FIRST, |it| it.level = crate::OLDEST_PEER.version.level());
-
-    let decided = nodes.world.metadata.decide(&nodes.set_width("t", 4));
-
-    assert!(matches!(decided, Err(Refusal::NotPossible { .. })));
-}
-
-#[test]
 fn the_key_is_refused_for_an_internal_topic() {
     let (mut nodes, name) = (Nodes::new(1, 4), INTERNAL_TOPICS[0]);
     nodes.create(name, 4, None);

@@ -87,7 +87,10 @@ pub(super) fn clients(
         row.consumes.retain(|it| visibility.has_topic(it));
         client.is_selected(request)
     });
-    let mut list = page(request, &clients, Client::cell, Client::to_json)?;
+    let is_partial = !cluster.silent_nodes().is_empty();
+    let mut list = page(request, &clients, Client::cell, |client| {
+        client.to_json(is_partial)
+    })?;
     list["findings"] = json!(all);
     list["window_seconds"] = (MINUTE.0 / 1_000_000_000).into();
     list["is_truncated"] = (cluster.reporting().any(|it| it.1.figures.lacks_clients)).into();
@@ -150,7 +153,7 @@ impl Client<'_> {
         })
     }
 
-    fn to_json(&self) -> Value {
+    fn to_json(&self, is_partial: bool) -> Value {
         let (key, sum) = (self.key, &self.sum);
         let mut client = json!({
             "user": key.user,
@@ -161,7 +164,7 @@ impl Client<'_> {
             "connections": sum.row.connections,
             "produces": sum.row.produces,
             "consumes": sum.row.consumes,
-            "is_partial": sum.is_partial,
+            "is_partial": is_partial,
             "producer": self.producer(),
             "consumer": self.consumer(),
             "findings": self.findings,

@@ -176,13 +176,13 @@ impl Client {
             rates: Rates(std::array::from_fn(|index| rate(counts[index], seconds))),
             produces: self.produces.clone(),
             consumes: self.consumes.clone(),
-            minute: Some(ClientMinute {
+            minute: ClientMinute {
                 seconds,
                 counts: trimmed(&counts),
                 recent: trimmed(&sum(RECENT)),
                 producer: self.producer,
                 consumer: self.consumer.map(|(settings, _)| settings),
-            }),
+            },
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct NodeFigures {
     pub topics: TopicRow,
     /// Whether clients of the last minute are missing for lack of space.
     pub lacks_clients: bool,
-    /// Whether each topic with traffic has a whole `TopicMinute`. Release 0.5 has none.
+    /// Whether each topic with traffic has a whole `TopicMinute`.
     pub has_topic_minutes: bool,
     pub leader_partitions: u64,
     pub under_replicated_partitions: u64,

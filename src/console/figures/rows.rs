@@ -213,13 +213,11 @@ impl Lag {
 pub(super) struct ClientRow {
     pub software: Arc<str>,
     pub connections: u32,
-    /// The first six of `Count`, which are all that release 0.5 has and reads.
+    /// The first six of `Count`, per second.
     pub rates: Rates<[f64; 6]>,
     pub produces: Vec<Arc<str>>,
     pub consumes: Vec<Arc<str>>,
-    /// `None` from release 0.5.
-    #[serde(default)]
-    pub minute: Option<ClientMinute>,
+    pub minute: ClientMinute,
 }
 
 /// A client's requests to a node in the last `seconds`.

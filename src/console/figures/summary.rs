@@ -30,7 +30,7 @@ pub(super) struct Summary {
     pub incarnation: i64,
     pub node: NodeFigures,
     pub changes: Vec<Change>,
-    /// The changes of `Key::TopicMinute`. In `changes`, release 0.5 could not decode the summary.
+    /// The changes of `Key::TopicMinute`.
     pub minutes: Vec<Change>,
     /// Whether a pass over all rows ends with this summary.
     pub ends_pass: bool,

@@ -14,11 +14,9 @@ use super::window::{add_each, mean_seconds, rate};
 
 #[derive(Debug, Default)]
 pub(super) struct ClientSum {
-    /// The connections, software and topics. Its rates are only those of nodes that have no minute.
+    /// The connections, software and topics.
     pub row: ClientRow,
     pub nodes: Vec<NodeId>,
-    /// Whether a node of release 0.5 is missing from the fields below.
-    pub is_partial: bool,
     /// The seconds that `counts` cover, or 0 if no node has any.
     pub seconds: f64,
     pub counts: ClientCounts,
@@ -32,11 +30,7 @@ impl ClientSum {
         self.nodes.push(node);
         self.row.connections += row.connections;
         (self.row).describe(&row.software, &row.produces, &row.consumes);
-        let Some(minute) = &row.minute else {
-            self.row.rates += row.rates;
-            self.is_partial = true;
-            return;
-        };
+        let minute = &row.minute;
         self.seconds = self.seconds.max(minute.seconds);
         add_each(&mut self.counts.0, &minute.counts);
         add_each(&mut self.recent.0, &minute.recent);
@@ -47,12 +41,7 @@ impl ClientSum {
 
     /// Returns a count per second, unless none of the client's nodes has it.
     pub fn rate(&self, count: Count) -> Option<f64> {
-        let current = (self.seconds > 0.0).then(|| rate(self.counts[count], self.seconds));
-        let older = self.row.rates.0.get(count as usize).copied();
-        current
-            .into_iter()
-            .chain(older)
-            .reduce(|current, older| current + older)
+        (self.seconds > 0.0).then(|| rate(self.counts[count], self.seconds))
     }
 
     pub fn mean_seconds(&self, micros: Count, of: Count) -> Option<f64> {

@@ -95,7 +95,6 @@ impl DataDir {
                 Manifest {
                     segment_bytes: fitting.max(needed).0,
                     created_with_peers: has_peers,
-                    sorts_segments: true,
                     ..Manifest::new(node, cluster_id, &new_incarnations(count))
                 }
             }

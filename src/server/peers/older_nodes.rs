@@ -24,23 +24,18 @@ impl Peers {
     /// A running peer is of an older release, and this node has never run one that refuses it.
     pub(crate) fn refuse_older(&self, directories: &[PathBuf]) -> Result<(), Failure> {
         // Reading the journal takes as long as a start, so the peers are asked first.
-        let suspects = self.list.nodes_without_level();
-        if suspects.is_empty() {
+        let Some(older) = self.list.nodes_without_level().into_iter().min() else {
             return Ok(());
-        }
+        };
         // The start reports a directory that cannot be read.
         let dir = data_dir::read_unlocked(directories).ok().flatten();
         let Some(log) = dir.and_then(|it| journals::open_metadata(&it).ok()) else {
             return Ok(());
         };
-        let is_older = |node: &NodeId| {
-            let member = log.metadata().member(*node);
-            member.is_some_and(|it| !it.supports(OLDEST_PEER.version))
-        };
-        match suspects.into_iter().filter(is_older).min() {
-            Some(node) if is_older(&self.list.local.node) => Err(Failure::config(format!(
+        match log.metadata().member(self.list.local.node) {
+            Some(local) if !local.supports(OLDEST_PEER.version) => Err(Failure::config(format!(
                 "{}. Nothing was written, so this node can start with its former release",
-                older_node_refusal(node)
+                older_node_refusal(older)
             ))),
             _ => Ok(()),
         }

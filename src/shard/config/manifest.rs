@@ -54,9 +54,6 @@ pub struct Manifest {
     /// Whether a start has added shards to the existing ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_added_shards: bool,
-    /// Only 0.5.0 reads this, after a downgrade: its default of `journal.sort.enable`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub sorts_segments: bool,
     /// The segment file size. Omitted from the file if it is the default.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
@@ -110,7 +107,6 @@ impl Manifest {
             created_with_peers: false,
             peer_address: None,
             has_added_shards: false,
-            sorts_segments: false,
             segment_bytes: usual_segment(),
             shards: Vec::new(),
         };

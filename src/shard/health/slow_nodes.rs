@@ -8,7 +8,7 @@ use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::slow_nodes::{
     LatencyMonitor, LatencyReport, LocalSample, PeerSample, REPORT_INTERVAL, SlowNodeDetector,
 };
-use thalweg_cluster::{AUTO_DEMOTE_KEY, Membership, Metadata, MetadataVersion};
+use thalweg_cluster::{AUTO_DEMOTE_KEY, Membership, Metadata};
 
 use crate::machine::Shard;
 use crate::message::Message;
@@ -71,7 +71,6 @@ impl Shard {
         // Only a report shows that a slow node is well again.
         let is_due = is_news || metadata.nodes().any(|(node, _)| metadata.is_slow(node));
         match self.metadata.quorum.leader {
-            _ if !metadata.supports(MetadataVersion::Release0_6) => {}
             Some(leader) if leader == self.config.node => self.detect_slow_nodes(report),
             Some(leader) if is_due => {
                 let frame = PeerMessage::Latencies(Box::new(report)).encode();

@@ -2,7 +2,6 @@ use thalweg_base::random::Random;
 
 use super::*;
 use crate::analysis::tests::{file_of, rounds};
-use crate::workload::presets::Preset;
 
 fn document(reports: &[Report]) -> Document {
     Document::parse("a.json", &file_of(reports)).unwrap()
@@ -87,22 +86,10 @@ fn unlike_workloads_and_failed_runs_are_refused() {
 }
 
 #[test]
-fn a_report_of_the_last_release_is_compared_with_a_new_one_of_its_preset() {
-    let text = include_str!("../../../tests/runs/pipeline-0.5.0.json");
-    let old = Document::parse("old.json", text).unwrap();
-    let new_run = |preset: &str| {
-        let mut reports = old.reports.clone();
-        for report in &mut reports {
-            report.set_settings(&Preset::named(preset).unwrap().settings(false));
-        }
-        document(&reports)
-    };
+fn a_report_without_a_version_is_refused() {
+    let text = file_of(&[]).replace(r#""version""#, r#""other""#);
 
-    let (exit_code, table) = check(&old, &new_run("pipeline"));
-    let other = check(&old, &new_run("pipeline-5k"));
+    let error = Document::parse("old.json", &text).err().unwrap();
 
-    assert_eq!(exit_code, 0, "{table}");
-    assert!(table.contains("loadgen 0.5.0 or older"), "{table}");
-    let message = "the workloads differ: rate is 50000 and 5000";
-    assert_eq!(other, (2, message.to_owned()));
+    assert!(error.contains("version 0.6 or later"), "{error}");
 }

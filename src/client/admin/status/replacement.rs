@@ -41,7 +41,7 @@ impl Status {
         }
     }
 
-    /// Takes a `BalanceResponse`. That of an earlier release names no nodes.
+    /// Takes a `BalanceResponse`.
     fn apply_replacements(&mut self, body: &[u8]) {
         let response: Value = serde_json::from_slice(body).unwrap_or_default();
         let all = Vec::<Replacement>::deserialize(&response["Plan"]["down_nodes"]);

@@ -12,7 +12,6 @@ import {
   loaded,
   muted,
   name,
-  notice,
   pageHeader,
   partialNotice,
   stat,
@@ -53,7 +52,6 @@ const identity = (it) => [
 function details(it) {
   const nodes = it.nodes.length > 0 && `to node ${it.nodes.join(", ")}`;
   return [
-    it.is_partial && notice("warn", "A node runs an older version, so some figures lack its part."),
     findingsNotice(it.findings),
     it.producer && section("Producer", it.produces, producerStats(it.producer)),
     it.consumer && section("Consumer", it.consumes, consumerStats(it.consumer)),

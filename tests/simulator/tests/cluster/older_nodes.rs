@@ -53,7 +53,7 @@ fn check_upgrade_is_refused(cluster: &mut Cluster, node: usize) {
 
 fn refusal_of(node: usize) -> String {
     let release = OLDEST_PEER.name;
-    format!("node {node} is refused: as far as this node knows, it runs a release before {release}")
+    format!("node {node} is refused: it runs a release before {release}")
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn an_older_cluster_upgrades_node_by_node_through_the_oldest_peer() {
     cluster.check_everywhere(&["one"]);
 }
 
-/// The second case is a downgrade, which only the node's request to register shows.
+/// The second case is a downgrade.
 #[test]
 fn an_upgraded_cluster_refuses_an_older_node_and_goes_on_without_it() {
     for was_upgraded in [false, true] {

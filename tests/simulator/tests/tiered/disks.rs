@@ -12,7 +12,6 @@ use simulator::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::plant::plant;
 use thalweg_base::scale::Limit;
 use thalweg_base::{ByteCount, ShardId, Span};
-use thalweg_cluster::MetadataVersion;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::codes::{CLEANUP_HOLDS, DISK_RETENTION};
 use thalweg_wire::messages::DescribeClusterRequest;
@@ -321,28 +320,6 @@ fn a_mark_that_no_deletion_could_reach_is_a_hold_and_keeps_the_disk_writable() {
         write(&mut world, BATCHES_PER_DISK, |now| now),
         BATCHES_PER_DISK
     );
-}
-
-#[test]
-fn nothing_is_deleted_until_all_nodes_take_requests() {
-    let mut world = World::down(51, &[1; 3]);
-    world.capacities = vec![SMALLEST; 3];
-    world.cluster.deployment.older_version = Some(MetadataVersion::Tiering.level());
-    world.settle();
-    world.create(TOPIC, PARTITIONS, &[]);
-    write(&mut world, BATCHES_PER_DISK / 2, |now| now);
-    configure(&mut world, "40", "1000");
-    world.cluster.deployment.older_version = None;
-
-    for node in 0..3 {
-        world.cluster.advance(Span::seconds(5));
-        assert_eq!(deleted_batches(&mut world, EARLIEST), 0);
-        assert!(is_held(&mut world, 0));
-        world.cluster.kill(node);
-        world.settle();
-    }
-
-    world.until("records go", |it| deleted_batches(it, EARLIEST) > 0);
 }
 
 /// The partitions are stored one after the other, as in a copy, so that no trim frees a part.
