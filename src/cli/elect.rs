@@ -2,6 +2,7 @@
 //!
 //! Without `--execute` it only shows which replica would lead each partition, from which offset on
 //! records would be lost, and which running replicas have more.
+//! With it, the election is limited to those partitions, leaders and offsets (`plan`).
 //! The election itself is Kafka's ElectLeaders of type UNCLEAN.
 
 use clap::Args;
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::arguments::Broker;
+use super::plan::Confirmation;
 use super::recover::tiered_advice;
 use super::table::Table;
 use thalweg_client::admin::Admin;
@@ -26,9 +28,8 @@ pub struct Elect {
     /// Only this partition of the topic.
     #[arg(long, value_name = "N", requires = "topic")]
     pub partition: Option<i32>,
-    /// Run the election. The partition loses the records that exist only on other replicas.
-    #[arg(long)]
-    pub execute: bool,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
     #[command(flatten)]
     pub broker: Broker,
 }
@@ -39,7 +40,10 @@ pub fn run(options: &Elect, connector: &Connector) -> Result<u8, Failure> {
     let admin = options.broker.admin(connector);
     let mut client = admin.connect()?;
     let mut offline = find_offline(&mut client, options.topic.as_deref(), options.partition)?;
-    if options.execute && !offline.is_empty() {
+    let numbers = client.node_numbers();
+    let losses = offline.iter().filter_map(|it| loss_of(it, numbers));
+    let plan = options.confirmation.review(losses);
+    if plan.is_confirmed() {
         admin.elect_unclean(&mut offline)?;
     }
     let partitions = Value::from_iter(offline.iter().map(to_json));
@@ -48,11 +52,28 @@ pub fn run(options: &Elect, connector: &Connector) -> Result<u8, Failure> {
     tiered.dedup();
     // The election must work for a user who may not read configs.
     tiered.retain(|topic| is_tiered(&admin, topic).unwrap_or(false));
-    let json = json!({ "executed": options.execute, "partitions": partitions, "tiered": tiered });
-    let text = report(&offline, options.execute, client.node_numbers()) + &tiered_advice(&tiered);
-    options.broker.print(text, json)?;
+    let json = json!({ "partitions": partitions, "tiered": tiered });
+    let text = report(&offline, plan.is_confirmed(), numbers) + &tiered_advice(&tiered);
+    plan.print(&options.broker, text, json)?;
     let has_failed = |it: &Offline| matches!(it.outcome, Some(Err(_)));
     Ok(u8::from(offline.iter().any(has_failed)))
+}
+
+/// Names what an election would give up: `orders-0:2@10` if node 2 would lead from offset 10 on.
+/// Until a candidate is chosen, every running replica is named. Returns `None` if none runs.
+fn loss_of(one: &Offline, numbers: NodeNumbers) -> Option<String> {
+    let may_lead = |broker: &i32| one.candidate.is_none_or(|chosen| chosen == *broker);
+    let leaders = (one.log_ends.iter()).filter(|(broker, _)| may_lead(broker));
+    let leaders = leaders.map(|(broker, end)| {
+        let from = match end {
+            _ if !one.may_lose_records() => "complete".to_owned(),
+            Some(end) => end.to_string(),
+            None => "unknown".to_owned(),
+        };
+        format!("{}@{from}", numbers.of(*broker))
+    });
+    let leaders = Vec::from_iter(leaders).join("+");
+    (one.has_running_replica()).then(|| format!("{}-{}:{leaders}", one.topic, one.partition))
 }
 
 fn is_tiered(admin: &Admin, topic: &str) -> Result<bool, Failure> {
@@ -85,8 +106,8 @@ fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> Strin
         "Other replicas truncate their logs to those of the new leaders when they return. \
          `thalweg cluster set-aside list` then shows the records that they have kept."
     } else {
-        "Nothing was changed. A node under 'complete on' brings its partitions back without a \
-             loss. If none will return, run this again with --execute."
+        "A node under 'complete on' brings its partitions back without a loss. Elect only if none \
+         will return."
     };
     let has_longer = offline.iter().any(|it| it.longer().next().is_some());
     let advice = match has_longer && !is_executed {
@@ -116,7 +137,7 @@ fn effect(one: &Offline) -> String {
     match (&one.outcome, one.candidate, one.log_end()) {
         (Some(Err(why)), ..) => format!("not elected: {why}"),
         (Some(Ok(())), None, _) => "elected; the loss is unknown".to_owned(),
-        (None, None, _) if one.log_ends.is_empty() => "no replica can lead now".to_owned(),
+        (None, None, _) if !one.has_running_replica() => "no replica can lead now".to_owned(),
         (None, None, _) => "unknown: no running replica is chosen yet".to_owned(),
         _ if !one.may_lose_records() => "loses no acknowledged record".to_owned(),
         (.., Some(end)) => format!("loses any records from offset {end} on"),
@@ -171,7 +192,11 @@ mod tests {
         assert!(lines[2].contains(" 1, 2 "), "{text}");
         assert!(lines[2].ends_with("no acknowledged record"), "{text}");
         assert!(lines[3].ends_with("no replica can lead now"), "{text}");
-        assert!(text.contains("Nothing was changed"), "{text}");
+        let losses = all.map(|it| loss_of(&it, NodeNumbers::OfThalweg));
+        assert_eq!(
+            losses.each_ref().map(Option::as_deref),
+            [Some("t-0:1@12"), Some("t-1:1@complete"), None]
+        );
     }
 
     #[test]
@@ -205,5 +230,8 @@ mod tests {
         assert_eq!(to_json(&all[0])["longer_on"], json!([2000]));
         assert_eq!(to_json(&all[1])["unknown_on"], json!([3000]));
         assert_eq!(to_json(&all[3])["may_lose_records"], json!(true));
+        let loss = |index: usize| loss_of(&all[index], NodeNumbers::OfThalweg).unwrap();
+        assert_eq!(loss(2), "-0:1@unknown");
+        assert_eq!(loss(3), "-0:1@5+2@5+3@5");
     }
 }

@@ -29,6 +29,7 @@ pub mod logs;
 pub mod manual;
 pub mod mirror;
 pub mod monitoring;
+pub mod plan;
 pub mod produce;
 pub mod recover;
 pub mod remove_node;
@@ -108,6 +109,15 @@ fn program() -> String {
         || "thalweg".to_owned(),
         |typed| typed.to_string_lossy().into_owned(),
     )
+}
+
+/// Quotes a word of a suggested command for the shell, if it needs that.
+fn shell_word(word: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-:,=@+".contains(it);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 impl Broker {

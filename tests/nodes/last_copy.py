@@ -86,8 +86,12 @@ class OperatedCluster(Cluster):
 
     def elect(self):
         self.await_partitions("a partition is offline", lambda it: it["leader"] < 0)
-        self.until("the election succeeds",
-                   lambda: self.attempt("cluster", "elect", "--execute").returncode == 0)
+
+        def is_elected():
+            shown = self.attempt("cluster", "elect", "--output", "json")
+            plan = json.loads(shown.stdout or "{}").get("plan", "none")
+            return self.attempt("cluster", "elect", "--execute", "--plan", plan).returncode == 0
+        self.until("the election succeeds", is_elected)
 
     def read(self, topic=TOPIC):
         text = self.run("consume", topic, "--from-beginning", "--until-end", "--output", "json")
@@ -158,10 +162,15 @@ def unclean_election(cluster):
     refused = cluster.attempt("cluster", "remove-node", name.split(".")[0])
     assert refused.returncode == 1 and "set aside" in refused.stderr, refused
 
-    cluster.run("cluster", "set-aside", "delete", name)
-    assert cluster.attempt("cluster", "set-aside", "delete", name, "1.0.99", "--execute").returncode
+    delete = ("cluster", "set-aside", "delete", name)
+    plan = cluster.json(*delete)["plan"]
+    assert plan == f"{name}@{copy['end_offset']}", plan
+    shorter = f"{name}@{copy['end_offset'] - 1}"
+    for refused in (["1.0.99", "--execute", "--plan", plan], ["--execute"],
+                    ["--execute", "--plan", shorter]):
+        assert cluster.attempt(*delete, *refused).returncode == 1, refused
     assert cluster.copies() == [copy]
-    cluster.run("cluster", "set-aside", "delete", name, "--execute")
+    cluster.run(*delete, "--execute", "--plan", plan)
     assert cluster.copies() == []
 
 
@@ -196,10 +205,13 @@ def restore_into_compacted(cluster, copy):
 def delete_by_topic(cluster, copy):
     delete = ("cluster", "set-aside", "delete", "--topic")
     assert cluster.json(*delete, "another", "--execute")["copies"] == []
-    assert cluster.json(*delete, TOPIC) == {"executed": False, "copies": [copy]}
+    shown = cluster.json(*delete, TOPIC)
+    assert (shown["executed"], shown["copies"]) == (False, [copy]), shown
+    assert cluster.attempt(*delete, TOPIC, "--execute").returncode == 1
     assert cluster.attempt(*delete, TOPIC, copy["copy"], "--execute").returncode == 2
     assert cluster.copies() == [copy]
-    assert cluster.json(*delete, TOPIC, "--execute") == {"executed": True, "copies": [copy]}
+    done = cluster.json(*delete, TOPIC, "--execute", "--plan", shown["plan"])
+    assert done == {"executed": True, "copies": [copy]}, done
     assert cluster.copies() == []
 
     cluster.end([3], signal.SIGTERM)

@@ -546,8 +546,15 @@ fn an_unclean_election_previews_the_data_loss() {
     wait_for("the advice", || {
         nodes.run("cluster status", "").filter(recommends)
     });
-    wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
-    let executed = nodes.try_run(&format!("{elect} --execute"), "");
+    let shown = wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
+    let confirm = "--execute --plan orders-0:2@10";
+    assert!(shown.trim_end().ends_with(confirm), "{shown}");
+    for flags in ["--execute", "--execute --plan orders-0:2@20"] {
+        let refused = nodes.try_run(&format!("{elect} {flags}"), "");
+        assert!(refused.is_err_and(|it| it.contains(confirm)), "{flags}");
+    }
+    assert!(nodes.run(elect, "").is_some_and(|it| lossy(&it)));
+    let executed = nodes.try_run(&format!("{elect} {confirm}"), "");
     assert!(executed.as_ref().is_ok_and(lossy), "{executed:?}");
     nodes.start_node(0);
 

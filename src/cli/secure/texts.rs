@@ -123,7 +123,7 @@ pub fn after_init(nodes: &[Node], flags: &NodeFlags, directory: &Path) -> String
          kcat -F {librdkafka} -L",
         root = directory.display(),
         starts = starts.collect::<String>(),
-        servers = quote(Path::new(&servers(nodes))),
+        servers = crate::shell_word(&servers(nodes)),
         java = file(JAVA_CLIENT),
         program = program(),
         librdkafka = file(LIBRDKAFKA_CLIENT),
@@ -213,12 +213,7 @@ fn escape(value: &str) -> String {
     value.replace('\n', "\\n").replace('\r', "\\r")
 }
 
-/// Quotes a word for the shell, if it needs that.
-fn quote(word: &Path) -> String {
-    let word = word.to_string_lossy();
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-:,".contains(it);
-    match word.chars().all(is_plain) {
-        true => word.into_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
+/// Quotes a path for the shell, if it needs that.
+fn quote(path: &Path) -> String {
+    crate::shell_word(&path.to_string_lossy())
 }

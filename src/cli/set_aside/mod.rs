@@ -11,6 +11,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
+use super::plan::Confirmation;
 use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_base::failure::TRY_AGAIN;
@@ -47,8 +48,8 @@ pub enum SetAside {
     },
     /// Delete copies for good. Without --execute, only shows them.
     ///
-    /// Needs Delete on the topic. A copy can grow, so list it again before you delete it.
-    #[command(after_help = "Example:\n  thalweg cluster set-aside delete 2.0.1 --execute")]
+    /// Needs Delete on the topic. Records that were not restored are permanently lost.
+    #[command(after_help = "Example:\n  thalweg cluster set-aside delete 2.0.1")]
     Delete {
         /// The copies, as 'list' shows them.
         #[arg(required_unless_present = "topic", value_name = "COPY", value_parser = parse_name)]
@@ -56,9 +57,8 @@ pub enum SetAside {
         /// Delete all copies of this topic instead. Exits with 75 if a node could not be queried.
         #[arg(long, conflicts_with = "copies")]
         topic: Option<String>,
-        /// Delete them. Records that were not restored are permanently lost.
-        #[arg(long)]
-        execute: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         broker: Broker,
     },
@@ -107,12 +107,12 @@ pub fn run(command: &SetAside, connector: &Connector) -> Result<u8, Failure> {
         SetAside::Delete {
             copies,
             topic,
-            execute,
+            confirmation,
             broker,
         } => delete(
             copies.clone(),
             topic.as_deref(),
-            *execute,
+            confirmation,
             broker,
             connector,
         ),
@@ -165,7 +165,7 @@ fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
 fn delete(
     mut names: Vec<CopyName>,
     topic: Option<&str>,
-    execute: bool,
+    confirmation: &Confirmation,
     broker: &Broker,
     connector: &Connector,
 ) -> Result<u8, Failure> {
@@ -189,13 +189,24 @@ fn delete(
             found.push(copy);
         }
     }
-    for (node, copy) in found.iter().filter(|_| execute) {
+    let plan = confirmation.review(found.iter().map(|it| loss_of(name_of(it), &it.1)));
+    for (node, copy) in found.iter().filter(|_| plan.is_confirmed()) {
         let (_, client) = nodes.get_mut(node).expect("it was listed");
         client.delete_set_aside(copy)?;
     }
-    let json = json!({ "executed": execute, "copies": Vec::from_iter(found.iter().map(to_json)) });
-    broker.print(deletion_text(&found, execute), json)?;
+    let json = json!({ "copies": Vec::from_iter(found.iter().map(to_json)) });
+    plan.print(broker, deletion_text(&found, plan.is_confirmed()), json)?;
     Ok(exit_code)
+}
+
+/// Names what the deletion of a copy gives up: `2.0.1@3000` for the records below offset 3000. Even
+/// a complete copy grows, if its replica must later set more of the same log aside. Deleting an
+/// incomplete one gives up the rest of the replica, however far the copying has come.
+fn loss_of(name: CopyName, copy: &ListedCopy) -> String {
+    match copy.is_incomplete {
+        true => format!("{name}@incomplete"),
+        false => format!("{name}@{}", copy.end_offset),
+    }
 }
 
 fn deletion_text(found: &[Found], is_executed: bool) -> String {
@@ -204,7 +215,7 @@ fn deletion_text(found: &[Found], is_executed: bool) -> String {
     }
     let heading = match is_executed {
         true => "Deleted",
-        false => "With --execute, these records would be deleted for good",
+        false => "These records would be deleted for good",
     };
     let mut text = format!("{heading}:\n{}", table(found));
     for one in found.iter().filter(|(_, copy)| copy.is_incomplete) {
@@ -297,6 +308,8 @@ mod tests {
         assert_eq!(text.matches("WARNING").count(), 1, "{text}");
         assert!(text.contains("\nWARNING: 3.0.0 "), "{text}");
         assert!(text.ends_with("from offset 7 on."), "{text}");
+        let losses = found.map(|it| loss_of(name_of(&it), &it.1));
+        assert_eq!(losses, ["2.0.0@7", "3.0.0@incomplete"]);
     }
 
     #[test]

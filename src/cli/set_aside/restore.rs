@@ -188,7 +188,7 @@ fn report(
         }
     }
     print_line(format!(
-        "The copy stays until 'thalweg cluster set-aside delete {name} --execute'."
+        "The copy stays until you delete it: 'thalweg cluster set-aside delete {name}'."
     ))
 }
 

@@ -51,6 +51,11 @@ impl Offline {
         }
     }
 
+    /// True if an election has a replica to choose.
+    pub fn has_running_replica(&self) -> bool {
+        !self.log_ends.is_empty()
+    }
+
     /// True if the candidate may lack acknowledged records. While the replicas compare their logs
     /// any running one may become the candidate.
     pub fn may_lose_records(&self) -> bool {
@@ -84,8 +89,20 @@ impl Offline {
 
 impl Admin {
     /// Sends ElectLeaders of type UNCLEAN, and sets the `outcome` of each partition.
+    ///
+    /// A partition without a running replica is left out: a replica that starts meanwhile would be
+    /// elected, although nobody has seen what it lacks.
     pub fn elect_unclean(&self, offline: &mut [Offline]) -> Result<(), Failure> {
-        let topics = by_topic(partitions_of(offline.iter()), |name, partitions| {
+        let (offline, stopped): (Vec<_>, Vec<_>) =
+            offline.iter_mut().partition(|it| it.has_running_replica());
+        for one in stopped {
+            one.outcome = Some(Err("no replica can lead now".to_owned()));
+        }
+        if offline.is_empty() {
+            return Ok(());
+        }
+        let partitions = partitions_of(offline.iter().map(|it| &**it));
+        let topics = by_topic(partitions, |name, partitions| {
             TopicPartitions::default()
                 .with_topic(topic_name(&name))
                 .with_partitions(partitions)
