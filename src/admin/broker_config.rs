@@ -34,6 +34,9 @@ pub struct BrokerConfig {
     pub is_cluster_id_fixed: bool,
     /// The topic keys whose defaults are not configured, and keep records until they are.
     pub remembered_defaults: BTreeSet<String>,
+    /// The defaults that kept records at the last start of release 0.6.0, which stored them in the
+    /// data directory. They count until the metadata has this broker's `Safeguards`.
+    pub last_defaults: BTreeMap<String, String>,
 }
 
 /// The reason a config value is rejected.
@@ -109,6 +112,11 @@ impl BrokerConfig {
     /// Returns the effective value of a Boolean key.
     pub fn is_on(&self, name: &str) -> bool {
         self.number(name) == Some(1)
+    }
+
+    /// Returns `peer.secret.file`. An empty value gives the secret up on purpose.
+    pub fn peer_secret_file(&self) -> Option<&str> {
+        self.given("peer.secret.file").filter(|it| !it.is_empty())
     }
 
     /// Returns whether requests are checked against ACLs.

@@ -309,10 +309,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         .doc("How often committed offsets are checked for their age."),
     key("offsets.retention.minutes", Int, "10080")
         .at_least(1)
-        .doc(
-            "How long offsets of an empty group are kept. A group's coordinator expires them for \
-             all replicas, so give all brokers the same value.",
-        ),
+        .doc("How long offsets of an empty group are kept. The longest of all brokers applies."),
     key("offsets.topic.num.partitions", Int, "50")
         .bounds(Between(1, 200_000))
         .doc("The partition count with which __consumer_offsets is created."),

@@ -14,6 +14,7 @@ use super::members::{Findings, Registration, Replicas};
 use super::reassignment::ReassignedPartitions;
 use super::replicas::{SetId, SetKind};
 use super::roster::RosterCommand;
+use super::safeguards::Safeguards;
 use super::shard_moves::ShardSwitch;
 use super::tiers::TierCommand;
 use thalweg_access::AccessCommand;
@@ -295,6 +296,8 @@ pub enum Command {
     SwitchShard(ShardSwitch),
     /// Records what a broker has done in the object store.
     Tier(TierCommand),
+    /// Records what protects and keeps data in the configuration with which a broker has started.
+    NoteSafeguards(NodeId, Safeguards),
 }
 
 impl Command {

@@ -209,6 +209,7 @@ impl Metadata {
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
+            Command::NoteSafeguards(node, it) => self.decide_safeguards(*node, it),
             Command::Tier(command) => self.decide_tier(command),
             Command::SwitchShard(switch) => self.switch_shard(switch),
             Command::Balance(command) => self.decide_balance(*command),

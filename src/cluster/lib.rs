@@ -70,6 +70,7 @@ mod record_stream;
 mod replay;
 mod replicate;
 mod returned_disks;
+mod safeguards;
 mod snapshot;
 mod streams;
 #[cfg(test)]
@@ -97,6 +98,7 @@ pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
+pub use safeguards::Safeguards;
 pub use tiers::{LoadedPartitions, TierCommand, Tiers, enables_tiering};
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;

@@ -12,6 +12,7 @@ use super::metadata::Metadata;
 use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
 use super::roster::Roster;
+use super::safeguards::Safeguards;
 use thalweg_base::condition::Condition;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -94,6 +95,9 @@ pub struct Membership {
     /// The new condition of a node: see `demotion`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<(NodeId, Condition)>,
+    /// The safeguards of all brokers, if those of one have changed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub safeguards: BTreeMap<NodeId, Safeguards>,
 }
 
 /// Information about a registering node that is not stored in its registration.
@@ -398,6 +402,7 @@ pub(super) struct Members {
     pub fenced_at: BTreeMap<NodeId, WallMs>,
     /// The conditions that are not the default.
     pub conditions: BTreeMap<NodeId, Condition>,
+    pub safeguards: BTreeMap<NodeId, Safeguards>,
     pub roster: Arc<Roster>,
     /// Whether an operator has placed the replicas, because a node has run a release without the
     /// balancer. The balancer then waits until it is turned on, or the roster changes.
@@ -429,6 +434,12 @@ impl Members {
                 sets: sets.map(|set| ReplicaSet::clone(set)).collect(),
                 lost: self.lost.iter().copied().collect(),
                 flushed: self.flushed.values().copied().collect(),
+                ..Membership::default()
+            });
+        }
+        if !self.safeguards.is_empty() {
+            all.push(Membership {
+                safeguards: self.safeguards.clone(),
                 ..Membership::default()
             });
         }

@@ -160,6 +160,7 @@ impl Metadata {
     pub(super) fn apply_membership(&mut self, membership: &Membership) {
         self.note_lost_journals(membership);
         self.apply_condition(membership);
+        self.apply_safeguards(membership);
         if let Some((node, facts)) = &membership.node {
             self.members.predates_balancer |= !facts.supports(MetadataVersion::Elastic);
             let facts = Arc::new(facts.clone());

@@ -44,7 +44,7 @@ pub enum MetadataVersion {
     FaultModel = 15,
     /// What `OLDEST_PEER` supports, and so every running node.
     Release0_6 = 17,
-    /// Registrations that name what protects and keeps the cluster's data (`safeguards`).
+    /// A controller that stores what protects and keeps the cluster's data (`safeguards`).
     Release0_7 = 18,
 }
 

@@ -98,11 +98,10 @@ impl Metadata {
         let memberships = fenced.map(|node| {
             ChangeKind::Membership(Arc::new(Membership {
                 node: Some(node),
-                condition: None,
                 sets: sets.take().unwrap_or_default(),
                 gone_at: Some(at),
-                lost: Vec::new(),
                 flushed: std::mem::take(&mut marks),
+                ..Membership::default()
             }))
         });
         // The lost nodes may have used the versions of these changes for others.

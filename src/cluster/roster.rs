@@ -332,6 +332,7 @@ impl Metadata {
         self.nodes.retain(|node, _| stays(node));
         members.facts.retain(|node, _| stays(node));
         members.conditions.retain(|node, _| stays(node));
+        members.safeguards.retain(|node, _| stays(node));
         members.fenced_at.retain(|node, _| stays(node));
         members.flushed.retain(|(node, _), _| stays(node));
         members.roster = Arc::new(roster.clone());

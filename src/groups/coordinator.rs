@@ -81,6 +81,11 @@ impl Groups {
         }
     }
 
+    /// Replaces `GroupConfig::offsets_retention_ms`.
+    pub fn set_offsets_retention(&mut self, ms: i64) {
+        self.config.offsets_retention_ms = ms;
+    }
+
     /// Sets or clears a group's config overrides. They apply from each member's next heartbeat.
     pub fn configure(
         &mut self,

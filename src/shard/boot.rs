@@ -155,6 +155,7 @@ impl Shard {
             lifecycle: Lifecycle::default(),
             shard_moves: Box::default(),
             disk_retention: Box::default(),
+            safeguards: Default::default(),
             config,
         };
         if let (Some(cluster), Some(controller)) = (&mut shard.cluster, &shard.controller) {

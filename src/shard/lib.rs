@@ -65,6 +65,7 @@ mod listener_updates;
 mod membership;
 mod quorum;
 mod relayed_links;
+mod safeguards;
 mod shard_moves;
 mod start;
 mod stop;

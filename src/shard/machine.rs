@@ -13,6 +13,7 @@ use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::metrics::lag::LagMonitor;
 use crate::partitions::ReplicaManager;
+use crate::safeguards::SafeguardState;
 use crate::shard_moves::ShardMoves;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_base::activity::Activity;
@@ -55,6 +56,7 @@ pub struct Shard {
     pub(super) lifecycle: Lifecycle,
     pub(super) shard_moves: Box<ShardMoves>,
     pub(super) disk_retention: Box<DiskRetention>,
+    pub(super) safeguards: SafeguardState,
     /// The cluster state, or `None` on a standalone node.
     pub(super) cluster: Option<Box<ClusterState>>,
 }

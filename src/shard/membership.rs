@@ -20,14 +20,11 @@ use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
 use super::health::slow_nodes::{log_condition, log_isr_shrinks};
 use super::machine::Shard;
-use super::message::Message;
 use super::metadata::controller::Controller;
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
-/// The same code for a node whose cluster runs a release before `OLDEST_PEER`.
-const EXIT_OLDER_CLUSTER: u8 = EXIT_REMOVED;
 
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
@@ -202,9 +199,7 @@ impl Shard {
                  the upgrade, start this node with its former release",
                 older.0
             );
-            self.lifecycle.exit_code = Some(EXIT_OLDER_CLUSTER);
-            // No shard has served a client yet, so none needs to wait for this one.
-            self.turn.broadcast(|| Message::Drained);
+            self.refuse_start();
         }
     }
 

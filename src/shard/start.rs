@@ -22,6 +22,9 @@ use super::message::{Message, Outcome};
 use super::stop::EXIT_STORAGE;
 use super::timers::Token;
 
+/// The exit code of a refused start (EX_CONFIG of sysexits.h).
+const EXIT_CONFIG: u8 = 78;
+
 /// How long a node of a new cluster waits for the others to register before it serves clients.
 const REGISTRATION_WAIT: Span = Span::seconds(5);
 
@@ -34,12 +37,15 @@ impl Shard {
     /// Handles the first event. Shard 0 registers the node; the others request the metadata from
     /// it.
     pub(super) fn started(&mut self) {
+        if self.controller.is_some() && self.check_safeguards().is_err() {
+            return;
+        }
         if self.cluster.is_some() {
             self.clients.listeners.accepts_peers = true;
             self.metadata.log_reports.started = StartPosition::open(&mut self.replicas.journal);
             self.peers_tick();
             if self.controller.is_some() {
-                return self.register_in_cluster();
+                return self.await_current_metadata();
             }
         }
         if self.controller.is_none() {
@@ -221,6 +227,7 @@ impl Shard {
         let after = local.max(controller.latest_epoch());
         // The other shards follow in `start_listening`.
         self.accept_damage();
+        self.note_safeguards();
         let founder = self.metadata.image().and_then(Metadata::founder);
         if self.cluster.is_some() && founder != Some(self.config.node) {
             // Only the founder has unreplicated partitions.
@@ -254,6 +261,9 @@ impl Shard {
             return;
         }
         self.clients.listeners.held_since = None;
+        if self.check_safeguards().is_err() {
+            return;
+        }
         if self.lifecycle.stopping.is_none() && !self.propose_declared_topics() {
             self.open_listeners();
         }
@@ -282,6 +292,7 @@ impl Shard {
             self.empty_former_replicas();
             self.report_kept_copies();
             if self.id == ShardId::ZERO {
+                self.note_safeguards();
                 self.propose_initial_users();
                 self.start_shard_moves();
             }
@@ -350,6 +361,14 @@ impl Shard {
         self.cluster.is_none() || (self.metadata.image()).is_some_and(|it| it.nodes().len() == 1)
     }
 
+    /// Ends a process that must not start as it is configured.
+    pub(crate) fn refuse_start(&mut self) -> Exiting {
+        self.lifecycle.exit_code = Some(EXIT_CONFIG);
+        // No shard has served a client yet, so none needs to wait for this one.
+        self.turn.broadcast(|| Message::Drained);
+        Exiting
+    }
+
     /// Ends this shard without a further write. The driver then stops the others.
     fn abort_start(&mut self) -> Exiting {
         self.lifecycle.exit_code = Some(EXIT_STORAGE);
@@ -380,6 +399,7 @@ impl Shard {
             (self.requests.calls).propose(vec![save], Proposer::Detached, &mut self.turn);
         }
         self.coordinators.open_all(image, &mut self.turn);
+        self.follow_offsets_retention();
         // Unloads the groups of partitions that other nodes lead.
         self.replicas_changed();
         if (self.metadata).is_rolled_back(&self.config, self.id, &self.replicas.journal) {

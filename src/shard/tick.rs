@@ -48,6 +48,7 @@ impl Shard {
             if self.lifecycle.has_started {
                 self.propose_declared_topics();
                 self.check_widths();
+                self.note_safeguards();
             }
         }
 
@@ -56,6 +57,7 @@ impl Shard {
         self.empty_former_replicas();
         self.report_set_aside();
         self.copy_registered_pauses();
+        self.follow_offsets_retention();
         self.store_history_position();
         let broker = self.metadata.broker_config(&self.config);
         let (journal, is_registered) = (&self.replicas.journal, self.metadata.is_current);

@@ -77,7 +77,7 @@ def remove_a_default(week):
             week.defaults[node] = []
             week.start(node)
             assert week.processes.pop(node).wait(TIMEOUT_S) == 78
-            week.await_log(node, "start once with log.retention.ms=604800000")
+            week.await_log(node, "start once with --override log.retention.ms=604800000")
             week.defaults[node] = ["--override", "log.retention.ms=604800000"]
         week.settle()
         assert ("differing_defaults" in week.holds()) == (node < 3)

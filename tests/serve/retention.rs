@@ -111,7 +111,7 @@ fn a_default_that_no_topic_follows_may_be_removed() {
     );
     broker.kill();
 
-    let banner = Broker::start(&data, &flags[..2]).banner();
+    let log = Broker::start(&data, &flags[..2]).log();
 
-    assert_eq!(banner.matches("has been removed").count(), 3, "{banner}");
+    assert_eq!(log.matches("is no longer required").count(), 3, "{log}");
 }

@@ -280,3 +280,33 @@ fn tokens_are_checked_against_the_keys_of_an_http_server() {
     assert!(!accepts(Some(&foreign), "kafka"));
     assert!(!accepts(None, "kafka"));
 }
+
+#[test]
+fn a_secured_broker_starts_without_its_file_only_when_it_is_opened_on_purpose() {
+    let scratch = Scratch::new("security-omitted");
+    let (data, authority) = (scratch.path("data"), Authority::new("a CA"));
+    write_store(&scratch.path("store.pem"), &authority, "a broker");
+    let secured = "listeners=SASL_SSL://127.0.0.1:0\nssl.keystore.location=store.pem\n\
+         sasl.enabled.mechanisms=PLAIN\nsuper.users=User:admin\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let open = "listeners=127.0.0.1:0";
+    let run = |command| {
+        let (broker, _) = start(&data, command);
+        wait_for("the start", || {
+            broker.log().contains("started in").then_some(())
+        });
+        assert_eq!(broker.stop().0, Some(0));
+    };
+    run(command(&scratch, secured));
+
+    let (code, output) = run_failing(command(&scratch, open));
+
+    assert_eq!(code, Some(78), "{output}");
+    let (_, advice) = output.split_once("start once with ").expect(&output);
+    let flags = Vec::from_iter(advice.lines().next().expect("a line").split(' '));
+    assert_eq!(flags.len(), 6, "{output}");
+    let mut on_purpose = command(&scratch, open);
+    on_purpose.args(flags);
+    run(on_purpose);
+    run(command(&scratch, open));
+}

@@ -117,12 +117,8 @@ impl Cluster {
         let mut next = self.latest().clone();
         let version = next.version() + 1;
         let kind = ChangeKind::Membership(Arc::new(Membership {
-            node: None,
             sets: vec![set],
-            gone_at: None,
-            lost: Vec::new(),
-            flushed: Vec::new(),
-            condition: None,
+            ..Membership::default()
         }));
         next.apply_change(&Change { version, kind });
         self.versions.push(next);

@@ -1,41 +1,28 @@
 //! The defaults for retention and compaction that a start's configuration omits.
 //!
-//! An absent key never deletes: if the last start has kept more than the built-in default, and a
-//! topic follows that default, the start is refused until the key is given. Otherwise the built-in
-//! default applies, as in Kafka, with two exceptions: a value that release 0.3.0 has remembered
-//! stays until its key is set, and a value of Bitnami's variables applies if it keeps more.
+//! The shards refuse a start that omits a default by which records are kept (`shard::safeguards`).
+//! Before that check, two kinds of values fill in for absent keys: one that release 0.3.0 has
+//! remembered, until its key is set, and one of Bitnami's variables, if it keeps more.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
-use thalweg_admin::{BrokerConfig, BrokerKey, InForce};
-use thalweg_base::NodeId;
+use thalweg_admin::{BrokerConfig, InForce};
 use thalweg_base::failure::Failure;
-use thalweg_cluster::Metadata;
-use thalweg_cluster::cleanup_defaults::{keeping_more, omitted};
+use thalweg_cluster::cleanup_defaults::omitted;
 use thalweg_log::{ConfigKey, Overrides};
 
 use super::DataDir;
 use super::files::replace_file;
-use super::journals::open_metadata;
 use crate::config_file;
 
 /// The defaults that release 0.3.0 has remembered, by topic key. No entry is ever added.
 const REMEMBERED_FILE: &str = "cleanup-defaults.json";
-/// The defaults of the last start that keep more than the built-in ones, by topic key, and
-/// likewise the `OTHER_KEYS`.
-pub const CONFIGURED_FILE: &str = "last-defaults.json";
-
-const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
-/// The broker keys that are no topic's default, and whose higher values keep more.
-const OTHER_KEYS: [&str; 2] = [DISK_MIN_MS, OFFSETS_RETENTION];
+/// The file of `BrokerConfig::last_defaults`, which is only read.
+const LAST_FILE: &str = "last-defaults.json";
 
 /// Adds the remembered and the `bitnami` defaults that `broker` omits. Returns notes for the start.
-///
-/// # Errors
-/// `broker` omits a key by which the last start has kept records.
 pub fn restore(
     dir: &DataDir,
     broker: &mut BrokerConfig,
@@ -73,124 +60,13 @@ pub fn restore(
             key.broker_name
         ));
     }
-    let last = read(&directory.join(CONFIGURED_FILE)).unwrap_or_default();
-    notes.extend(check_lost(dir, broker, &last)?);
+    broker.last_defaults = read(&directory.join(LAST_FILE)).unwrap_or_default();
     notes.extend(store(directory, REMEMBERED_FILE, &remembered));
-    notes.extend(store(directory, CONFIGURED_FILE, &configured(broker)));
     Ok(notes)
 }
 
 fn given(broker: &BrokerConfig) -> Overrides {
     InForce::fixed(broker).topic_defaults()
-}
-
-/// Returns the content of `CONFIGURED_FILE`.
-fn configured(broker: &BrokerConfig) -> Overrides {
-    let built_in = BrokerConfig::default();
-    let others = OTHER_KEYS.into_iter().filter_map(|name| {
-        let value = broker.given(name)?;
-        (broker.number(name) > built_in.number(name)).then(|| (name.to_owned(), value.to_owned()))
-    });
-    keeping_more(given(broker))
-        .into_iter()
-        .chain(others)
-        .collect()
-}
-
-/// A key of the last start that has kept more than its default, and is absent now.
-struct LostKey<'a> {
-    name: &'static str,
-    /// The topic key of which it is the default.
-    topic_key: Option<&'static str>,
-    former: &'a str,
-    default: &'static str,
-}
-
-impl LostKey<'_> {
-    /// Describes what the default would delete, if anything.
-    fn loss(&self, broker: &BrokerConfig, node: NodeId, metadata: &Metadata) -> Option<String> {
-        let in_force = InForce::of(broker, node, Some(metadata));
-        if !metadata.is_broker(node) || in_force.set(self.name).next().is_some() {
-            return None;
-        }
-        let topics = match self.topic_key {
-            Some(key) => {
-                let former = Overrides::from([(key.to_owned(), self.former.to_owned())]);
-                metadata.topics_kept_by(node, &given(broker), &former)
-            }
-            None if self.name == OFFSETS_RETENTION => {
-                let offsets = metadata.topic("__consumer_offsets");
-                return offsets.map(|_| "the offsets of empty groups".to_owned());
-            }
-            None if in_force.number(DISK_PERCENT) > Some(0) => {
-                let topics = metadata.topics().filter(|it| !it.is_internal());
-                topics.map(|it| &*it.name).collect()
-            }
-            None => Vec::new(),
-        };
-        Some(match topics.split_first()? {
-            (first, []) => format!("records of the topic {first}"),
-            (first, others) => format!("records of {first} and {} other topics", others.len()),
-        })
-    }
-}
-
-/// Refuses the start if the defaults of lost keys would delete. Returns a note for each lost key.
-fn check_lost(
-    dir: &DataDir,
-    broker: &BrokerConfig,
-    last: &Overrides,
-) -> Result<Vec<String>, Failure> {
-    let of_topics = omitted(&given(broker), last.clone());
-    let of_topics = with_keys(&of_topics).map(|(key, _)| LostKey {
-        name: key.broker_name,
-        topic_key: Some(key.name),
-        former: &last[key.name],
-        default: key.default,
-    });
-    let others = OTHER_KEYS.into_iter().filter_map(|name| {
-        Some(LostKey {
-            name,
-            topic_key: None,
-            former: last.get(name).filter(|_| !broker.has(name))?,
-            default: BrokerKey::find(name)?.default?,
-        })
-    });
-    let lost = Vec::from_iter(of_topics.chain(others));
-    if lost.is_empty() {
-        return Ok(Vec::new());
-    }
-    let log = open_metadata(dir);
-    let loss = |key: &LostKey<'_>| match &log {
-        Ok(log) => key.loss(broker, dir.manifest.node, log.metadata()),
-        // Metadata that cannot be read is no proof that there are no topics.
-        Err(_) => Some("records".to_owned()),
-    };
-    let refusals = Vec::from_iter(lost.iter().filter_map(|key| {
-        let (
-            LostKey {
-                name,
-                former,
-                default,
-                ..
-            },
-            loss,
-        ) = (key, loss(key)?);
-        Some(format!(
-            "{name} was '{former}' at the last start and is not set now, so its default would \
-             delete {loss}. Start with the former configuration, or set {name}={former} in the \
-             file, --override or the variable KAFKA_{}. To accept the default, start once with \
-             {name}={default}",
-            name.replace('.', "_").to_ascii_uppercase()
-        ))
-    }));
-    if !refusals.is_empty() {
-        return Err(Failure::config(refusals.join(".\n")));
-    }
-    let note = |LostKey { name, former, .. }: &LostKey<'_>| {
-        format!("{name} was '{former}' and has been removed; nothing depends on it")
-    };
-    Ok(lost.iter().map(note).collect())
 }
 
 fn with_keys(defaults: &Overrides) -> impl Iterator<Item = (&'static ConfigKey, &String)> {
@@ -239,7 +115,6 @@ mod tests {
             ("", "", "retention.ms=-1", 1),
             ("", "retention.ms=999000000", "retention.ms=-1", 1),
             ("log.retention.hours=-1", "", "retention.ms=-1", 0),
-            ("", "", "", 1),
             ("", "", "", 0),
             ("", "retention.ms=-1", "retention.ms=-1", 1),
             ("log.retention.ms=5", "retention.ms=-1", "retention.ms=5", 0),
@@ -250,7 +125,6 @@ mod tests {
                 "cleanup.policy=compact",
                 0,
             ),
-            ("", "", "", 1),
         ] {
             let mut broker = BrokerConfig::default();
             if let Some((key, value)) = given.split_once('=') {

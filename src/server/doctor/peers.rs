@@ -115,7 +115,7 @@ impl PeerSettings {
             needs_no_secret: flags.peers.is_none()
                 && file.is_none()
                 && peers::needs_no_secret(broker),
-            secret_file: file.or(broker.given("peer.secret.file").map(str::to_owned)),
+            secret_file: file.or(broker.peer_secret_file().map(str::to_owned)),
         }))
     }
 

@@ -116,7 +116,7 @@ pub fn resolve_for(
             }
         };
     };
-    let secret = broker.given(SECRET_FILE);
+    let secret = broker.peer_secret_file();
     if !is_flag && !list.contains(',') && !separate::is_controller(broker) {
         return Ok(None);
     }
@@ -164,7 +164,7 @@ impl PeerList {
         broker: &BrokerConfig,
         may_lack_secret: bool,
     ) -> Result<Self, String> {
-        if broker.given(SECRET_FILE).is_none() && is_secured(broker) {
+        if broker.peer_secret_file().is_none() && is_secured(broker) {
             return Err(format!(
                 "nodes with TLS, SASL or ACLs need a secret, the same on all, or whoever reaches \
                  their peer port could bypass these: --peer-secret-file FILE, or {SECRET_FILE} in \
@@ -174,7 +174,7 @@ impl PeerList {
         let secrets = if may_lack_secret && needs_no_secret(broker) {
             Secrets::default()
         } else {
-            secrets(broker.given(SECRET_FILE), &peers)?.at_stage(broker)?
+            secrets(broker.peer_secret_file(), &peers)?.at_stage(broker)?
         };
         let (host, port) = (local.host.clone(), local.port);
         Ok(Self {
@@ -342,7 +342,7 @@ fn parse(list: &str) -> Result<Vec<Peer>, String> {
 /// True if a configuration names no secret, and declares that Kafka would not authenticate nodes.
 pub(crate) fn needs_no_secret(broker: &BrokerConfig) -> bool {
     let is_open = controller_listener::is_all_plaintext(broker) && !is_secured(broker);
-    broker.given(SECRET_FILE).is_none() && is_open
+    broker.peer_secret_file().is_none() && is_open
 }
 
 fn are_on_loopback(peers: &[Peer]) -> bool {

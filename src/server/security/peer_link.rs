@@ -20,7 +20,7 @@ enum LinkEnd {
 
 /// Returns the profiles of a cluster's node, or `None` if it does not encrypt its links.
 pub fn profiles(broker: &BrokerConfig) -> Result<Option<PeerTls>, Failure> {
-    if broker.given("peer.secret.file").is_none() || !broker.security.is_on(ENCRYPTION) {
+    if broker.peer_secret_file().is_none() || !broker.security.is_on(ENCRYPTION) {
         return Ok(None);
     }
     let (server, client) = thalweg_tls::peer_link()

@@ -69,6 +69,10 @@ pub enum Proposer {
     DeclaredTopics(Vec<String>),
     /// The allocation of a block of producer ids by shard 0.
     ProducerIdBlock,
+    /// The wait for the current metadata, at start.
+    CurrentMetadata,
+    /// The note of this broker's safeguards.
+    Safeguards,
     /// The node's registration, at start.
     Registration,
     /// The election of the partitions' leaders, at start.
@@ -280,6 +284,8 @@ impl Shard {
             None => Proposer::Detached,
         };
         match proposer {
+            Proposer::CurrentMetadata => self.on_current_metadata(),
+            Proposer::Safeguards => self.safeguards.is_noting = false,
             Proposer::Registration => self.registered(&outcomes),
             Proposer::Election => self.leaders_elected(&outcomes),
             Proposer::Member(call) => self.on_member_decided(*call, &outcomes),

@@ -58,6 +58,8 @@ impl Proposer {
             // The node's own commands name the state that they are based on, or are safe late.
             Self::ProducerIdBlock
             | Self::DeclaredTopics(_)
+            | Self::CurrentMetadata
+            | Self::Safeguards
             | Self::Registration
             | Self::Election
             | Self::ListenerUpdate

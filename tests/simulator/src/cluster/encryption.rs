@@ -16,7 +16,8 @@ impl Cluster {
             dial: TlsProfile::simulated(),
         });
         let session_ms = self.logins.as_ref().map_or(0, |it| it.session_ms);
-        let of_clients = self.authenticates.then(|| with_sessions_of(session_ms));
+        let authenticates = self.authenticates && !self.omits_keys;
+        let of_clients = authenticates.then(|| with_sessions_of(session_ms));
         SecurityConfig {
             peer_tls,
             ..of_clients.unwrap_or_default()

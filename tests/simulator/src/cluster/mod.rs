@@ -74,6 +74,13 @@ const PEER_PORT: u16 = 9192;
 /// A timeout long enough for anything that is not stuck.
 pub const TIMEOUT: Span = Span::seconds(40);
 
+/// Broker keys that keep the state of clients for longer than their defaults.
+pub const LONG_RETENTIONS: [(&str, &str); 3] = [
+    ("offsets.retention.minutes", "525600"),
+    ("producer.id.expiration.ms", "172800000"),
+    ("transactional.id.expiration.ms", "1209600000"),
+];
+
 /// A client's end of a connection to a node.
 pub type ClientSocket = (usize, SocketId);
 
@@ -103,6 +110,10 @@ pub struct Cluster {
     pub broker_configs: Vec<(&'static str, String)>,
     /// The keys that only one node has, or has with another value.
     pub node_configs: Vec<(usize, &'static str, &'static str)>,
+    /// Whether new processes lack the keys of security, and `LONG_RETENTIONS`.
+    pub omits_keys: bool,
+    /// The nodes whose running process lacks them, and so may be refused.
+    pub without_keys: BTreeSet<usize>,
     /// The sizes of every journal. They are set before the first node starts.
     pub journal: Settings,
     /// The nodes whose process is allowed to exit on its own.
@@ -196,6 +207,8 @@ impl Cluster {
             nodes,
             broker_configs: Vec::new(),
             node_configs: Vec::new(),
+            omits_keys: false,
+            without_keys: BTreeSet::new(),
             journal: config(1).journal,
             may_exit: Vec::new(),
             exit_codes: BTreeMap::new(),
@@ -235,6 +248,7 @@ impl Cluster {
         is_clustered: bool,
     ) -> Result<(), ShardError> {
         self.processes += 1;
+        self.without_keys.extend(self.omits_keys.then_some(machine));
         // Kafka's configurations for separate controllers name the cluster's id.
         let has_fixed_id = self.deployment.has_fixed_id || self.deployment.controllers > 0;
         let cluster_id = match has_fixed_id {
@@ -281,6 +295,7 @@ impl Cluster {
     fn broker_config(&self, node: usize) -> Option<Arc<BrokerConfig>> {
         let mut broker = BrokerConfig::default();
         let of_all = self.broker_configs.iter().map(|it| (it.0, it.1.as_str()));
+        let of_all = of_all.filter(|it| !(self.omits_keys && LONG_RETENTIONS.contains(it)));
         let of_node = self.node_configs.iter().filter(|it| it.0 == node);
         for (name, value) in of_all.chain(of_node.map(|it| (it.1, it.2))) {
             let key = BrokerKey::find(name).unwrap_or_else(|| panic!("no key {name}"));
@@ -304,6 +319,7 @@ impl Cluster {
     /// Kills a node's process. Its machine stays up, so peers see their connections close.
     pub fn kill(&mut self, node: usize) {
         self.stopping.remove(&node);
+        self.without_keys.remove(&node);
         self.net.world(node).crash(false);
     }
 
@@ -317,6 +333,7 @@ impl Cluster {
     pub fn cut_power(&mut self, node: usize) {
         self.isolate(node);
         self.stopping.remove(&node);
+        self.without_keys.remove(&node);
         self.net.world(node).crash(true);
     }
 
@@ -377,9 +394,12 @@ impl Cluster {
             Notice::Closed(socket) => {
                 self.closed.insert((node, socket));
             }
-            Notice::Stopped(0) if self.stopping.remove(&node) => {}
+            Notice::Stopped(0) if self.stopping.remove(&node) => {
+                self.without_keys.remove(&node);
+            }
             Notice::Stopped(code) => {
-                let may = self.may_exit.contains(&node);
+                let is_refused = code == 78 && self.without_keys.contains(&node);
+                let may = is_refused || self.may_exit.contains(&node);
                 assert!(may, "seed {}: node {node} ended: {code}", self.seed);
                 self.exit_codes.insert(node, code);
                 self.kill(node);

@@ -294,15 +294,18 @@ fn an_upgrade_keeps_what_a_stopped_broker_keeps_until_the_brokers_agree() {
 }
 
 #[test]
-fn a_removed_key_returns_to_its_default() {
+fn a_removed_key_returns_to_its_default_after_one_start_with_that_value() {
     let mut cluster = with_one_short_retention();
     cluster.broker_configs.retain(|(key, _)| *key != KEY);
     cluster.node_configs.clear();
 
     for node in 0..NODES {
-        cluster.kill(node);
-        cluster.boot(node);
-        cluster.until_healthy();
+        for configs in [vec![(node, KEY, "604800000")], Vec::new()] {
+            cluster.kill(node);
+            cluster.node_configs = configs;
+            cluster.boot(node);
+            cluster.until_healthy();
+        }
     }
 
     let known = cluster.metadata(0).expect("it is up");

@@ -60,6 +60,7 @@ mod replication;
 mod restored_shards;
 mod restored_voters;
 mod roster;
+mod safeguards;
 mod scale;
 mod scripted;
 mod separate;

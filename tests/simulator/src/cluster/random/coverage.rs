@@ -110,6 +110,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         balance::EVENTS,
         dead_nodes::EVENTS,
         healing::EVENTS,
+        super::omitted_keys::EVENTS,
         super::sick_nodes::EVENTS,
         super::widths::EVENTS,
         members::EVENTS,

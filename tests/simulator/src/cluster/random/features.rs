@@ -103,6 +103,8 @@ pub enum Feature {
     SickNodes,
     /// Topics get other widths, and connections are spread: see `widths`.
     Widths,
+    /// Nodes start and join without the keys that protect and keep: see `omitted_keys`.
+    OmittedKeys,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -154,6 +156,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::DisputedTail, 15),
     (Feature::SickNodes, 35),
     (Feature::Widths, 40),
+    (Feature::OmittedKeys, 40),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -190,6 +193,10 @@ impl Feature {
             }
             Self::SickNodes => nodes > 1 && is_unfocused && !has_huge_batch,
             Self::DeadNodes => nodes >= 4 && outline.has(Self::Balancing),
+            // The last release notes no safeguards, and a single node loses them with its disk.
+            Self::OmittedKeys => {
+                is_unfocused && !outline.has(Self::LastRelease) && (nodes > 1 || keeps_data)
+            }
             Self::MirrorAppends => nodes > 1 || keeps_data,
             Self::AddedShards | Self::Widths | Self::LittleMemory => is_unfocused,
             Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {

@@ -269,5 +269,5 @@ fn start_joined(sim: &mut Sim, progress: &JoinProgress) {
     if sim.cluster.encrypting.contains(&0) {
         sim.cluster.encrypting.insert(node);
     }
-    sim.boot(node);
+    super::omitted_keys::boot_joined(sim, node);
 }

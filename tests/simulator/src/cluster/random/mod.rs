@@ -34,6 +34,7 @@ pub mod mirrored;
 mod mirrored_source;
 pub mod mixed_shards;
 pub mod moves;
+pub mod omitted_keys;
 pub mod operator;
 mod outage;
 pub mod outline;

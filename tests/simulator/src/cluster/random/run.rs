@@ -20,6 +20,7 @@ use super::ledger::PartitionId;
 use super::members::Members;
 use super::mirrored::Mirrored;
 use super::moves::Mover;
+use super::omitted_keys;
 use super::operator::{AcksOneWriter, Commands};
 use super::outline::DiskLoss;
 use super::producer::Producer;
@@ -127,7 +128,8 @@ pub fn run_until(scenario: Scenario, last_check: Option<&'static str>) -> Outcom
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         // A disk that takes 100 ms for each operation can go too long without a finished write.
         let is_slowed = sim.scenario.has(Feature::SickNodes) && line.contains("ailment=Hung");
-        if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() && !is_slowed {
+        let is_error = line.contains(" ERROR ") && !line.contains(omitted_keys::REFUSAL);
+        if is_error && sim.scenario.has_healthy_disks() && !is_slowed {
             sim.violate(ERROR_LOGGED, line.clone());
         } else if line.contains("the metadata was replaced by a snapshot") {
             sim.tally.hit("event: snapshot on a running node");
@@ -343,12 +345,14 @@ impl Run {
 
     fn inject_faults(&mut self, span: Span) {
         let end = self.sim.now() + span;
+        omitted_keys::begin(&mut self.sim);
         while self.sim.now() < end {
             self.sim.keep_active();
             self.sim.limit_memory(true);
             self.step();
             let sim = &mut self.sim;
             self.faults.step(sim);
+            omitted_keys::inject(sim);
             super::shard_moves::inject(sim);
             self.sick_nodes.iter_mut().for_each(|it| it.inject(sim));
             self.widths.iter_mut().for_each(Widths::inject);
@@ -363,6 +367,7 @@ impl Run {
                 tombstones.damage(sim, node, false);
             }
         }
+        omitted_keys::end(&mut self.sim);
         self.sim.limit_memory(false);
     }
 
@@ -444,6 +449,7 @@ impl Run {
         sim.cluster.advance(STEP);
         sim.follow_metadata();
         sim.check_copies();
+        omitted_keys::check(sim);
         self.commands.iter_mut().for_each(|it| it.step(sim));
         self.writer.as_mut().and_then(|it| it.step(sim));
         self.members.iter_mut().for_each(|it| it.step(sim));

@@ -232,6 +232,10 @@ impl Scenario {
             let keys = ["log.retention.ms", "log.retention.bytes"];
             cluster.node_configs.extend(keys.map(|key| (1, key, "1")));
         }
+        if self.has(Feature::OmittedKeys) {
+            let keys = super::super::LONG_RETENTIONS.map(|(key, value)| (key, value.to_owned()));
+            cluster.broker_configs.extend(keys);
+        }
         cluster.encrypting = self.encrypting_nodes().unwrap_or_default();
         cluster.authenticates = self.secured.is_some();
         cluster.logins = self.secured.map(Secured::logins);

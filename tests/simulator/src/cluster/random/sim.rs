@@ -50,6 +50,8 @@ pub struct Sim {
     pub is_changing_members: bool,
     /// An earlier state of a standalone node's first shard.
     pub backup: Option<SimDisk>,
+    /// The random stream of `omitted_keys`, while nodes may start without their keys.
+    pub omitted_keys: Option<Random>,
     pub tally: Tally,
     /// The run's event log, in order.
     pub events: Vec<String>,
@@ -84,6 +86,7 @@ impl Sim {
             active_until: Default::default(),
             is_changing_members: false,
             backup: None,
+            omitted_keys: None,
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),

@@ -6,6 +6,6 @@ mod little_memory;
 mod operator;
 mod outline;
 mod replacement;
-mod stored;
+pub mod stored;
 
 pub use simulator::cluster::random::*;
