@@ -112,6 +112,23 @@ pub fn put_only_tag(out: &mut Vec<u8>, tag: u32, bytes: &[u8]) {
     put_tag(out, tag, bytes);
 }
 
+/// Thalweg's tag in the record of a member's current assignment. It has no content, and is present
+/// while that is unconfirmed. Kafka and earlier releases skip it.
+const UNCONFIRMED_TAG: u32 = 10_000;
+
+/// Writes the tagged fields of a member's current assignment.
+pub fn put_unconfirmed(out: &mut Vec<u8>, is_unconfirmed: bool) {
+    match is_unconfirmed {
+        true => put_only_tag(out, UNCONFIRMED_TAG, &[]),
+        false => put_no_tags(out),
+    }
+}
+
+/// Reads what `put_unconfirmed` writes, without consuming the tagged fields.
+pub fn peek_unconfirmed(reader: &Reader<'_>) -> Option<bool> {
+    Some(reader.clone().tag(UNCONFIRMED_TAG)?.is_some())
+}
+
 pub fn put_numbers(out: &mut Vec<u8>, numbers: impl ExactSizeIterator<Item = i32>) {
     put_count(out, numbers.len());
     numbers.for_each(|number| out.put_i32(number));

@@ -7,6 +7,7 @@ mod consumer;
 mod consumer_any_order;
 mod consumer_changes;
 mod invariants;
+mod lost_responses;
 mod offsets;
 mod rebalance;
 mod restart;

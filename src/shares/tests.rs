@@ -2,6 +2,7 @@
 
 mod any_order;
 mod groups;
+mod lost_responses;
 mod subscriptions;
 mod throttling;
 

@@ -9,6 +9,7 @@ step kept_data    ci       120 shared python,zstd 'data directories of earlier v
 step kept_metadata ci       40 shared python,zstd 'a stored cluster keeps its demotion and the width of a topic'
 step kept_sorted  rotating 280 shared python,zstd 'those directories are read whole after their segments are sorted'
 step groups       ci        90 shared python,java,go 'members of both group protocols join, leave and die'
+step late_heartbeats rotating 90 shared python,java 'consumers learn their assignments although responses are lost'
 step java         ci        90 shared java 'the Java client: topics, produce, consume, groups'
 step apache       rotating 180 shared java "Apache Kafka's tools, on one node and on three"
 step transactions ci        60 shared python,java 'committed records are read exactly once'
@@ -116,6 +117,11 @@ python_members() { timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/consu
 java_members() { java_program Members "$1"; }
 
 go_members() { timeout -k 9 300 "$TARGET/tests/go/members" "$1"; }
+
+step_late_heartbeats() {
+    timeout -k 9 200 "$CACHE/venv/bin/python" -B tests/clients/late_heartbeats.py \
+        "$TARGET/tests/thalweg" "$SCRATCH" "$TARGET/tests/java:$TOOL_JARS/*:$APPLICATIONS/*"
+}
 
 # The client is outside the workspace, because it compiles librdkafka. The build has a low priority,
 # because other steps run brokers meanwhile.

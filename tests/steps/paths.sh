@@ -12,6 +12,7 @@ on_change 'src/cluster' moves members scale
 on_change 'src/shard' mutated memory_cap instructions steering
 on_change 'src/wire src/framing' mutated instructions differential_three
 on_change 'src/txn' elastic streams
+on_change 'src/groups tests/clients/late_heartbeats.py' late_heartbeats
 on_change 'src/groups src/shares' commands distributed
 on_change 'src/access src/tls' decisions secure_cluster secure_rollout secure_steering
 on_change 'src/admin' apache

@@ -49,6 +49,7 @@ impl ConsumerGroup {
                 progress: MemberState::Stable,
                 assigned,
                 revoking: Partitions::new(),
+                is_unconfirmed: false,
             };
             consumer.record_current(id, current);
         }

@@ -9,11 +9,11 @@ use super::subscribe::resolve_regex;
 use crate::context::Context;
 use crate::error::GroupError;
 use crate::modern::ModernGroup;
-use crate::modern::assignment::STATIC_LEAVE_EPOCH;
+use crate::modern::assignment::{Report, STATIC_LEAVE_EPOCH};
 use crate::modern::members::Membership;
 use crate::rebalance_reason::Cause;
 use crate::request::{ConsumerHeartbeat, HeartbeatResult, MemberId};
-use crate::topics::{includes, overlap};
+use crate::topics::includes;
 
 impl ConsumerGroup {
     /// Handles ConsumerGroupHeartbeat. On error, the group is unchanged.
@@ -36,6 +36,9 @@ impl ConsumerGroup {
         let membership = self
             .members
             .membership(&id, instance, request.epoch, owns_subset)?;
+        if owned.is_none() {
+            self.check_confirmable(&id, cx)?;
+        }
         let before = match &membership {
             Membership::Replaces(old) => old,
             Membership::New | Membership::Existing => &id,
@@ -62,18 +65,31 @@ impl ConsumerGroup {
         if previous.is_some() && request.epoch == 0 {
             self.record_rejoin(&id);
         }
-        // librdkafka repeats a timed-out heartbeat unchanged, and may have missed the revocation.
-        let has_missed = owned.is_some_and(|owned| overlap(owned, &current.revoking));
         let send_assignment = request.epoch == 0
             || request.is_full()
-            || has_missed
+            || current.awaits_report()
+            || current.compare(owned) == Report::Differs
             || previous.as_ref() != Some(&current.assigned);
         Ok(HeartbeatResult {
             member: id,
             epoch: current.epoch,
             interval_ms: cx.consumers.of(&request.group).heartbeat_interval_ms,
-            assigned: send_assignment.then_some(current.assigned),
+            assigned: send_assignment.then(|| current.announced()),
         })
+    }
+
+    /// Fences a member if a topic was deleted before the member has confirmed its assignment.
+    ///
+    /// It may never have added those partitions, and can no longer resolve their topic id. So no
+    /// response is sure to make it report, and it would be fenced only at its rebalance timeout.
+    fn check_confirmable(&self, id: &MemberId, cx: &Context<'_>) -> Result<(), GroupError> {
+        let current = self.members.get(id).map(|member| &member.current);
+        let unconfirmed = current.filter(|it| it.is_unconfirmed).into_iter();
+        let mut topics = unconfirmed.flat_map(|it| it.assigned.keys().chain(it.revoking.keys()));
+        match topics.all(|topic| cx.topics.name_of(*topic).is_some()) {
+            true => Ok(()),
+            false => Err(GroupError::FencedMemberEpoch),
+        }
     }
 
     /// Rejects a new member if the group size or memory limit is reached.

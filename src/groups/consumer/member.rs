@@ -10,7 +10,7 @@ use super::assignment_epochs::AssignmentEpochs;
 use super::record::ConsumerRecord;
 use crate::context::Context;
 use crate::member_timers::MemberTimers;
-use crate::modern::assignment::CurrentAssignment;
+use crate::modern::assignment::{CurrentAssignment, Report};
 use crate::modern::members::GroupMember;
 use crate::request::{GroupId, MemberId};
 use crate::topics::{Partitions, each_partition};
@@ -79,6 +79,20 @@ impl Current {
             owned.entry(*topic).or_default().extend(numbers);
         }
         owned
+    }
+
+    /// Returns the assignment for a response: see `modern::assignment`.
+    pub(crate) fn announced(&self) -> Partitions {
+        match self.is_unconfirmed {
+            true => self.owned_partitions(),
+            false => self.assigned.clone(),
+        }
+    }
+
+    pub(crate) fn compare(&self, owned: Option<&Partitions>) -> Report {
+        Report::of(owned, |it| {
+            each_partition(it).eq(each_partition(&self.assigned))
+        })
     }
 }
 

@@ -16,9 +16,9 @@ use super::assignment_epochs::{AssignmentEpochs, default_epoch};
 use super::member::{Classic, Current, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
 use crate::codec::{
-    Reader, key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags,
-    put_numbers, put_only_tag, put_tagged_epoch, read, read_list, read_names, read_plain,
-    read_tagged_epoch, read_tagged_numbers, value_reader,
+    Reader, key_of, nested, peek_unconfirmed, put_compact, put_compact_or_null, put_count,
+    put_names, put_no_tags, put_numbers, put_only_tag, put_tagged_epoch, put_unconfirmed, read,
+    read_list, read_names, read_plain, read_tagged_epoch, read_tagged_numbers, value_reader,
 };
 use crate::modern::assignment::MemberState;
 use crate::records::Record;
@@ -193,7 +193,7 @@ fn put_current(out: &mut Vec<u8>, current: &Current, epochs: &AssignmentEpochs) 
     };
     put_partitions(out, &current.assigned, put_epochs);
     put_partitions(out, &current.revoking, put_epochs);
-    put_no_tags(out);
+    put_unconfirmed(out, current.is_unconfirmed);
 }
 
 fn read_current(at: &mut Reader<'_>) -> Option<(Current, AssignmentEpochs)> {
@@ -216,6 +216,7 @@ fn read_current(at: &mut Reader<'_>) -> Option<(Current, AssignmentEpochs)> {
         },
         assigned: read_partitions(at, &mut read_epochs)?,
         revoking: read_partitions(at, &mut read_epochs)?,
+        is_unconfirmed: peek_unconfirmed(at)?,
     };
     Some((current, epochs))
 }

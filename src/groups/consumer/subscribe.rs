@@ -206,11 +206,17 @@ impl ConsumerGroup {
             is_joining,
         };
         let is_free = |topic, number| self.is_free_for(id, (topic, number));
-        let next = next_assignment(&member.current, &goal, is_free);
-        if next != member.current {
+        let mut next = next_assignment(&member.current, &goal, is_free);
+        let is_step = next != member.current;
+        // A classic member asks for its assignment with SyncGroup.
+        next.is_unconfirmed = member.profile.classic.is_none()
+            && (member.current).is_unconfirmed_after(&next, next.compare(owned), is_joining);
+        if is_step {
             self.assert_step(id, &next, owned);
             self.record_current(id, next);
             self.members.watch_revocation(id, cx);
+        } else if next != member.current {
+            self.record_current(id, next);
         }
         if self.reason.is_some() && self.is_stable() {
             let (group, members) = (&self.members.group, self.members.len());

@@ -1,5 +1,18 @@
 //! A member's current assignment and reconciliation state. `T` is a set of partitions (KIP-848) or
 //! tasks (KIP-1071).
+//!
+//! # How a member learns its assignment
+//!
+//! A response may be lost, and librdkafka drops one that is later than the heartbeat interval. It
+//! then repeats its request unchanged, usually without a report of what it owns. So every response
+//! has the assignment until the member has reported exactly that. Kafka sends it once. A repetition
+//! causes no work: Java, librdkafka and franz-go compare it with the assignment that they have.
+//!
+//! For the same reason, a member does not confirm the revocation of what it has never had. Suppose
+//! that it owns {0}, the response with {0, 1} is lost, and 1 is then meant for another member. A
+//! response with {0} would change nothing, and the member would stay silent until it is fenced. Nor
+//! is its silence a proof, because it may be adding 1 right now. So it gets {0, 1} until it reports
+//! again, and only then {0}.
 
 use std::fmt::Debug;
 
@@ -22,6 +35,26 @@ pub enum MemberState {
     Unreleased,
 }
 
+/// What a heartbeat says about the partitions or tasks that its member owns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// Nothing has changed since the member's last report.
+    Omitted,
+    /// It owns exactly what is assigned to it after this heartbeat.
+    Matches,
+    Differs,
+}
+
+impl Report {
+    pub fn of<R>(owned: Option<&R>, matches: impl FnOnce(&R) -> bool) -> Self {
+        match owned.map(matches) {
+            None => Self::Omitted,
+            Some(true) => Self::Matches,
+            Some(false) => Self::Differs,
+        }
+    }
+}
+
 /// A member's epoch and current assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CurrentAssignment<T> {
@@ -32,6 +65,9 @@ pub struct CurrentAssignment<T> {
     pub assigned: T,
     /// Partitions or tasks pending revocation. The member owns them until it confirms.
     pub revoking: T,
+    /// Whether the member has yet to report that it owns what it was last given. It is stored,
+    /// because librdkafka does not report again to a new coordinator.
+    pub is_unconfirmed: bool,
 }
 
 impl<T> CurrentAssignment<T> {
@@ -79,7 +115,29 @@ impl<T> CurrentAssignment<T> {
             progress,
             assigned,
             revoking,
+            is_unconfirmed: self.is_unconfirmed,
         }
+    }
+
+    /// Returns `is_unconfirmed` after a heartbeat that leads to `next`.
+    pub fn is_unconfirmed_after(&self, next: &Self, report: Report, is_joining: bool) -> bool
+    where
+        T: PartialEq,
+    {
+        match (next.progress, report) {
+            // A member that reports is known to need another change, which it will report too.
+            (MemberState::Unrevoked, _) => self.is_unconfirmed && report == Report::Omitted,
+            (_, Report::Matches) => false,
+            // A report that differs changes nothing by itself, because it may be an old request's.
+            (_, Report::Omitted | Report::Differs) => {
+                is_joining || self.awaits_report() || next.assigned != self.assigned
+            }
+        }
+    }
+
+    /// Returns true if the member may have missed its assignment, so that responses must repeat it.
+    pub fn awaits_report(&self) -> bool {
+        self.is_unconfirmed || self.progress == MemberState::Unrevoked
     }
 
     /// Asserts what every step of reconciliation ensures, whatever state it starts from.

@@ -15,6 +15,7 @@ use super::topology::Topology;
 use crate::context::Context;
 use crate::error::GroupError;
 use crate::modern::ModernGroup;
+use crate::modern::assignment::Report;
 use crate::modern::members::Membership;
 use crate::rebalance_reason::{Cause, RebalanceReason};
 use crate::request::MemberId;
@@ -96,13 +97,10 @@ impl StreamsGroup {
         let endpoint = &member.profile.endpoint;
         let endpoints_changed = *endpoint != before.endpoint || tasks_changed && endpoint.is_some();
         let endpoints_epoch = self.endpoints_epoch.wrapping_add(endpoints_changed.into());
-        // The member may have missed the response that changed its tasks.
-        let assigned = &member.current.assigned;
-        let has_missed = request
-            .owned
-            .as_ref()
-            .is_some_and(|owned| !assigned.equals(owned));
-        let send_assignment = request.epoch == 0 || tasks_changed || has_missed;
+        let send_assignment = request.epoch == 0
+            || tasks_changed
+            || member.current.awaits_report()
+            || member.current.compare(request.owned.as_ref()) == Report::Differs;
         let config = cx.streams.of(&request.group);
         let configured = self.configured.as_ref();
         let result = StreamsHeartbeatResult {
@@ -112,7 +110,7 @@ impl StreamsGroup {
             offsets_interval_ms: config.task_offset_interval_ms,
             acceptable_lag: config.acceptable_recovery_lag,
             status: self.status(&member.profile, delay),
-            assigned: send_assignment.then(|| assigned.to_task_set()),
+            assigned: send_assignment.then(|| member.current.announced()),
             endpoints_epoch,
             endpoints: (endpoints_epoch != request.endpoints_epoch)
                 .then(|| self.endpoints(cx.topics)),
@@ -285,12 +283,18 @@ impl StreamsGroup {
             process: &member.profile.process,
             owners: &self.owners,
         };
-        let mut tasks_changed = false;
-        if let Some(next) = next_assignment(&member.current, &goal) {
+        let step = next_assignment(&member.current, &goal);
+        let is_step = step.is_some();
+        let mut next = step.unwrap_or_else(|| member.current.clone());
+        let (report, is_joining) = (next.compare(goal.owned), request.epoch == 0);
+        next.is_unconfirmed = (member.current).is_unconfirmed_after(&next, report, is_joining);
+        let tasks_changed = next.assigned != member.current.assigned;
+        if is_step {
             assert_step(&member.current, &next, &goal);
-            tasks_changed = next.assigned != member.current.assigned;
             self.record_current(id, next);
             self.members.watch_revocation(id, cx);
+        } else if next != member.current {
+            self.record_current(id, next);
         }
         if self.reason.is_some() && self.is_stable() {
             let (group, members) = (&request.group, self.members.len());

@@ -8,7 +8,7 @@ use super::request::Endpoint;
 use super::topology::{Task, Tasks};
 use crate::context::Context;
 use crate::member_timers::MemberTimers;
-use crate::modern::assignment::CurrentAssignment;
+use crate::modern::assignment::{CurrentAssignment, Report};
 use crate::modern::members::GroupMember;
 use crate::request::{GroupId, MemberId};
 
@@ -114,6 +114,23 @@ impl OwnedTasks {
 
 /// A streams group member's epoch and current assignment.
 pub type Current = CurrentAssignment<OwnedTasks>;
+
+impl Current {
+    /// Returns the assignment for a response: see `modern::assignment`.
+    pub(crate) fn announced(&self) -> TaskSet {
+        let mut tasks = self.assigned.to_task_set();
+        if self.is_unconfirmed {
+            tasks.active.extend(self.revoking.active.keys().cloned());
+            // An active task that is being revoked may be assigned as a standby already.
+            tasks.standby = &(&tasks.standby | &self.revoking.standby) - &tasks.active;
+        }
+        tasks
+    }
+
+    pub(crate) fn compare(&self, owned: Option<&TaskSet>) -> Report {
+        Report::of(owned, |it| self.assigned.equals(it))
+    }
+}
 
 /// A streams group member: its metadata, current assignment and target assignment.
 #[derive(Clone, Debug, Default)]

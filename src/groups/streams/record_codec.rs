@@ -14,9 +14,9 @@ use super::member::{Current, OwnedTasks, Profile, TaskSet};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::{Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology};
 use crate::codec::{
-    Reader, key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags,
-    put_numbers, put_only_tag, put_tag, put_tagged_epoch, read, read_list, read_names, read_plain,
-    read_tagged_epoch, read_tagged_numbers, value_reader,
+    Reader, key_of, nested, peek_unconfirmed, put_compact, put_compact_or_null, put_count,
+    put_names, put_no_tags, put_numbers, put_only_tag, put_tag, put_tagged_epoch, put_unconfirmed,
+    read, read_list, read_names, read_plain, read_tagged_epoch, read_tagged_numbers, value_reader,
 };
 use crate::modern::assignment::MemberState;
 use crate::records::Record;
@@ -227,7 +227,7 @@ fn put_current(out: &mut Vec<u8>, current: &Current) {
         put_tasks(out, &held.standby);
         put_tasks(out, &Tasks::new());
     }
-    put_no_tags(out);
+    put_unconfirmed(out, current.is_unconfirmed);
 }
 
 fn read_current(at: &mut Reader<'_>) -> Option<Current> {
@@ -244,6 +244,7 @@ fn read_current(at: &mut Reader<'_>) -> Option<Current> {
         progress,
         assigned: read_held(at, epoch)?,
         revoking: read_held(at, epoch)?,
+        is_unconfirmed: peek_unconfirmed(at)?,
     })
 }
 

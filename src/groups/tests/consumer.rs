@@ -151,6 +151,11 @@ fn new_partitions_and_regex_matches_are_assigned_on_the_next_heartbeat() {
         owned: None,
         ..heartbeat("a", 0, &[])
     };
+    let confirmation = ConsumerHeartbeat {
+        owned: Some(partitions_of(&[0])),
+        ..short.clone()
+    };
+    world.send_heartbeat(confirmation).expect("a member");
     let unchanged = world.send_heartbeat(short.clone()).expect("a member");
     assert_eq!((unchanged.epoch, unchanged.assigned), (1, None));
 

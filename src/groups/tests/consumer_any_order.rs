@@ -1,11 +1,11 @@
 //! Randomized test with members of both protocols, slow members, crashes, lost responses, growing
-//! topics, write failures and failovers: no partition ever has two owners, and all are eventually
-//! assigned.
+//! topics, write failures and failovers: no partition ever has two owners, and each gets one in the
+//! members' own view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::consumer::classic_codec::{Named, read_assignment, write_assignment};
-use super::consumer::{TOPIC, heartbeat, partitions_of, topic};
+use super::consumer::{heartbeat, topic};
 use super::*;
 
 const WALKS: u64 = 300;
@@ -22,6 +22,9 @@ struct Client {
     owned: BTreeSet<i32>,
     /// Whether it applies an assignment only after its next heartbeat, as Java's consumer may.
     is_slow: bool,
+    /// Whether it repeats a failed heartbeat unchanged, as librdkafka does after a timeout. Other
+    /// clients then send a full one.
+    repeats_unchanged: bool,
     /// The last assignment that it has received.
     received: BTreeSet<i32>,
     /// The assignment that a slow client is applying, even if a newer one arrives meanwhile.
@@ -60,8 +63,11 @@ impl Client {
             let mut request = heartbeat(&self.id, self.epoch, &owned);
             request.assignor = self.assignor.map(Arc::from);
             request.rebalance_timeout_ms = LONG_REBALANCE_MS;
-            if self.reported.as_ref() == Some(&self.owned) {
+            if self.omits_report() {
                 request.owned = None;
+            }
+            if self.repeats_unchanged && self.epoch > 0 {
+                (request.topics, request.rebalance_timeout_ms) = (None, -1);
             }
             return GroupRequest::Beat(Box::new(request));
         }
@@ -78,6 +84,10 @@ impl Client {
             }
             Next::Heartbeat => GroupRequest::Heartbeat(member_ref(&self.id, None, self.epoch)),
         }
+    }
+
+    fn omits_report(&self) -> bool {
+        self.epoch > 0 && self.reported.as_ref() == Some(&self.owned)
     }
 
     /// Drops all partitions and prepares to rejoin.
@@ -162,10 +172,20 @@ impl Walk {
                 topic(&mut self.world, self.partitions);
             }
             6 => self.world.complete_writes(Err(GroupError::NotAvailable)),
-            7 => self.drop_response(random),
+            7 => {
+                if let Some(name) = self.any(random) {
+                    self.drop_response(name);
+                }
+            }
             8 if random.below(4) == 0 => self.move_coordinator(),
             9 => self.advance(),
             10..20 => self.world.flush(),
+            21..25 => {
+                if let Some(name) = self.any(random) {
+                    self.act(name);
+                    self.drop_response(name);
+                }
+            }
             20 => {
                 if let Some(client) = self.any(random).and_then(|it| self.clients.get_mut(&it)) {
                     client.assignor = Some(["uniform", "range"][random.below(2) as usize]);
@@ -196,6 +216,7 @@ impl Walk {
         let client = Client {
             is_classic,
             is_slow: !is_classic && random.below(2) == 0,
+            repeats_unchanged: random.below(2) == 0,
             id,
             ..Client::default()
         };
@@ -236,14 +257,15 @@ impl Walk {
                 client.owned = std::mem::replace(&mut client.applying, client.received.clone());
             }
             client.in_flight = Some(self.world.send(client.request(self.partitions)));
-            client.reported = None;
+            if !(client.repeats_unchanged && client.omits_report()) {
+                client.reported = None;
+            }
         }
     }
 
-    /// Drops the response to a KIP-848 member, which then retries.
-    fn drop_response(&mut self, random: &mut Random) {
-        let name = self.any(random);
-        let client = name.and_then(|name| self.clients.get_mut(&name));
+    /// Drops the response to a KIP-848 member, which then retries. Clients drop a late one too.
+    fn drop_response(&mut self, name: u32) {
+        let client = self.clients.get_mut(&name);
         if let Some(client) = client.filter(|client| !client.is_classic) {
             client.in_flight = None;
         }
@@ -305,7 +327,8 @@ impl Walk {
         all
     }
 
-    /// Runs without faults for a while, then asserts that all partitions are assigned.
+    /// Runs without faults for a while, then asserts that the rebalance has ended, and that each
+    /// partition has one reader.
     fn settle(&mut self) {
         for _ in 0..60 {
             self.advance();
@@ -321,7 +344,10 @@ impl Walk {
             "not all have owners: {:#?}",
             self.clients
         );
-        assert_eq!(partitions_of(&all)[&TOPIC].len(), all.len());
+        let mut groups = self.world.groups.groups.values();
+        if let Some(group) = groups.find_map(|it| it.consumer.as_ref()) {
+            assert_eq!(group.state(), "Stable", "{group:#?} {:#?}", self.clients);
+        }
     }
 }
 

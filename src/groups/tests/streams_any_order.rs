@@ -1,9 +1,10 @@
 //! Randomized test with joins, crashes, lost responses, write failures and failovers: no task is
-//! ever active twice or in one process twice, and all are eventually assigned.
+//! ever active twice or in one process twice, and each becomes active in the members' own view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::streams::member::TaskSet;
+use super::super::streams::request::StreamsHeartbeat;
 use super::super::streams::topology::Task;
 use super::streams::{heartbeat, joining, ready};
 use super::*;
@@ -12,13 +13,17 @@ const WALKS: u64 = 200;
 const STEPS_PER_WALK: u64 = 200;
 const MEMBERS_MAX: usize = 6;
 const PROCESSES: u32 = 3;
-const TASKS: usize = 2;
+const TASKS: u32 = 4;
 
 /// A simulated stream thread that follows the protocol.
 #[derive(Debug, Default)]
 struct Thread {
     epoch: i32,
     owned: TaskSet,
+    /// Whether it repeats a failed heartbeat unchanged. Other threads then report their tasks.
+    repeats_unchanged: bool,
+    /// The tasks of its last successful heartbeat. It omits them while they are unchanged.
+    reported: Option<TaskSet>,
     /// The token of the request in flight.
     in_flight: Option<u64>,
 }
@@ -35,8 +40,13 @@ fn process(name: u32) -> String {
 
 impl Walk {
     fn new(standbys: i32) -> Self {
+        let mut world = ready(standbys);
+        for name in ["t", "counts"] {
+            let id = world.groups.topics.find(name).expect("a topic").id;
+            world.groups.topics.put(&name.into(), id, TASKS);
+        }
         Self {
-            world: ready(standbys),
+            world,
             threads: BTreeMap::new(),
             names: 0,
         }
@@ -46,15 +56,19 @@ impl Walk {
         match random.below(40) {
             0..3 if self.threads.len() < MEMBERS_MAX => {
                 self.names += 1;
-                self.threads.insert(self.names, Thread::default());
+                let thread = Thread {
+                    repeats_unchanged: random.below(2) == 0,
+                    ..Thread::default()
+                };
+                self.threads.insert(self.names, thread);
             }
             3 => self.remove_thread(random, true),
             4 => self.remove_thread(random, false),
             5 => self.world.complete_writes(Err(GroupError::NotAvailable)),
-            6 => {
-                let name = self.any(random);
-                if let Some(thread) = name.and_then(|name| self.threads.get_mut(&name)) {
-                    thread.in_flight = None;
+            6 | 20..24 => {
+                if let Some(name) = self.any(random) {
+                    self.act(name);
+                    (self.threads.entry(name)).and_modify(|it| it.in_flight = None);
                 }
             }
             7 if random.below(4) == 0 => self.move_coordinator(),
@@ -91,9 +105,18 @@ impl Walk {
         };
         let id = name.to_string();
         let mut request = match thread.epoch {
-            0 => joining(&id),
+            0 => StreamsHeartbeat {
+                rebalance_timeout_ms: LONG_REBALANCE_MS,
+                ..joining(&id)
+            },
             epoch => heartbeat(&id, epoch, &thread.owned),
         };
+        if thread.reported.as_ref() == Some(&thread.owned) {
+            request.owned = None;
+        }
+        if request.owned.is_some() || !thread.repeats_unchanged {
+            thread.reported = None;
+        }
         request.process = request.process.map(|_| process(name).into());
         thread.in_flight = Some(
             self.world
@@ -134,10 +157,16 @@ impl Walk {
             {
                 Some(GroupResponse::StreamsBeaten(Ok(result))) => {
                     thread.epoch = result.epoch;
+                    thread.reported = Some(thread.owned.clone());
                     thread.owned = result.assigned.unwrap_or(std::mem::take(&mut thread.owned));
                 }
                 Some(GroupResponse::StreamsBeaten(Err(GroupError::NotAvailable))) => {}
-                Some(_) => *thread = Thread::default(),
+                Some(_) => {
+                    *thread = Thread {
+                        repeats_unchanged: thread.repeats_unchanged,
+                        ..Thread::default()
+                    }
+                }
                 None => continue,
             }
             thread.in_flight = None;
@@ -162,7 +191,8 @@ impl Walk {
         }
     }
 
-    /// Runs without faults for a while, then asserts that all tasks are active.
+    /// Runs without faults for a while, then asserts that the rebalance has ended, and that all
+    /// tasks are active.
     fn settle(&mut self) {
         for _ in 0..60 {
             self.advance();
@@ -170,7 +200,12 @@ impl Walk {
         let active = self.threads.values().flat_map(|it| &it.owned.active);
         let active: BTreeSet<&Task> = active.collect();
         let expected = if self.threads.is_empty() { 0 } else { TASKS };
-        assert_eq!(active.len(), expected, "{:#?}", self.threads);
+        assert_eq!(active.len(), expected as usize, "{:#?}", self.threads);
+        let mut groups = self.world.groups.groups.values();
+        if let Some(group) = groups.find_map(|it| it.streams.as_ref()) {
+            let is_settled = self.threads.is_empty() || group.is_stable();
+            assert!(is_settled, "{group:#?} {:#?}", self.threads);
+        }
     }
 }
 

@@ -50,6 +50,7 @@ fn group_records_are_encoded_as_in_kafka() {
     let current = Current {
         epoch: 7,
         previous_epoch: 6,
+        is_unconfirmed: false,
         progress: MemberState::Unreleased,
         assigned: assignment(&[0]),
         revoking: Partitions::new(),

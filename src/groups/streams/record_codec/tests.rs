@@ -69,6 +69,7 @@ fn tasks_are_written_as_kafka_writes_them() {
     let current = Current {
         epoch: 7,
         previous_epoch: 6,
+        is_unconfirmed: false,
         progress: MemberState::Unrevoked,
         assigned: OwnedTasks {
             active: [(task("0", 0), 3), (task("0", 2), 7)].into(),
