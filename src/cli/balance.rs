@@ -1,5 +1,7 @@
-//! `thalweg cluster balance`: shows the controller's plan, waits for it, or switches balancing.
+//! `thalweg cluster balance`: shows the controller's plan and the moves between each node's shards,
+//! waits for them, or switches balancing.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use thalweg_client::admin::configs::{Changes, ConfigResource};
 use thalweg_client::{Admin, Client, Connector, Retry, RetryPolicy, shown};
 use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, ENABLE_KEY, Hold, NodeLoad, PlannedMove, Report,
+    ShardMoveState, ShardReport, TopicShards,
 };
 use thalweg_server::values::duration::parse_duration;
 
@@ -40,6 +43,76 @@ pub struct Balance {
     pub broker: Broker,
 }
 
+/// The moves between nodes, and those between the shards of each node.
+#[derive(Debug)]
+struct Overview {
+    plan: Report,
+    /// The reports of the running nodes, unless a node runs a release before 0.7.
+    shards: Option<Vec<ShardReport>>,
+}
+
+impl Overview {
+    fn query(client: &mut Client) -> Result<Self, Failure> {
+        let plan = plan(client)?;
+        let (mut reports, mut first) = (Vec::new(), NodeId(0));
+        let shards = loop {
+            match exchange(client, BalanceRequest::ShardMoves(first))? {
+                BalanceResponse::ShardMoves(Some(report)) => {
+                    first = NodeId(report.node.0 + 1);
+                    reports.push(report);
+                }
+                BalanceResponse::ShardMoves(None) => break Some(reports),
+                BalanceResponse::Refused(_) => break None,
+                _ => {
+                    return Err(Failure::try_again(
+                        "a node does not answer; see 'thalweg cluster status'",
+                    ));
+                }
+            }
+        };
+        Ok(Self { plan, shards })
+    }
+
+    fn topics(&self) -> impl Iterator<Item = (NodeId, &TopicShards)> {
+        let reports = self.shards.iter().flatten();
+        reports.flat_map(|report| report.topics.iter().map(|it| (report.node, it)))
+    }
+
+    /// Returns the topics for which a move between shards is due.
+    fn due(&self) -> impl Iterator<Item = (NodeId, &TopicShards)> {
+        self.topics()
+            .filter(|(_, it)| it.state != ShardMoveState::Limited)
+    }
+
+    fn is_balanced(&self) -> bool {
+        self.plan.is_balanced() && self.due().next().is_none()
+    }
+
+    /// Returns true if something is left that moves without a further command.
+    fn is_worth_waiting(&self) -> bool {
+        let moves_between_nodes = !self.plan.is_balanced() && self.plan.hold != Some(Hold::Off);
+        moves_between_nodes || self.due().any(|(_, it)| it.state != ShardMoveState::Off)
+    }
+
+    fn summary(&self) -> String {
+        let Some((NodeId(node), first)) = self.due().min_by_key(|(_, it)| it.state) else {
+            return summary(&self.plan);
+        };
+        let between_nodes = match self.plan.is_balanced() {
+            true => String::new(),
+            false => summary(&self.plan) + "\n",
+        };
+        let count = BTreeSet::from_iter(self.due().map(|(_, it)| &it.topic)).len();
+        format!(
+            "{between_nodes}Topics left to move between shards: {count}.\n\
+             '{}' on node {node} is {}: {}.",
+            shown(&first.topic),
+            first.state.name(),
+            shown(&first.detail)
+        )
+    }
+}
+
 /// Prints the plan once, at the end of any wait.
 ///
 /// # Errors
@@ -58,33 +131,33 @@ pub fn run(options: &Balance, connector: &Connector) -> Result<u8, Failure> {
     }
     let report = match options.wait {
         Some(limit) => wait(limit, &admin)?,
-        None => connector.with_retries(|| plan(&mut admin.connect()?))?,
+        None => connector.with_retries(|| Overview::query(&mut admin.connect()?))?,
     };
     broker.print(to_text(&report), to_json(&report))?;
     if options.wait.is_none() || report.is_balanced() {
         return Ok(0);
     }
-    let why = summary(&report).replace('\n', " ");
+    let why = report.summary().replace('\n', " ");
     Err(Failure::failed(format!(
         "the cluster is not balanced. {why}"
     )))
 }
 
 /// Returns the first report that shows no move, or that balancing is off, or else the last one.
-fn wait(limit: Duration, admin: &Admin) -> Result<Report, Failure> {
+fn wait(limit: Duration, admin: &Admin) -> Result<Overview, Failure> {
     let attempt = || {
         let mut client = admin.connect()?;
-        let report = plan(&mut client)?;
-        let is_delayed = matches!(report.hold, Some(Hold::Delay { .. } | Hold::Upgraded));
-        if is_delayed && !report.is_balanced() {
+        let report = Overview::query(&mut client)?;
+        let is_delayed = matches!(report.plan.hold, Some(Hold::Delay { .. } | Hold::Upgraded));
+        if is_delayed && !report.plan.is_balanced() {
             call(&mut client, BalanceRequest::Start)?;
         }
-        Ok::<Report, Failure>(report)
+        Ok::<Overview, Failure>(report)
     };
     Retry::within(limit).run(attempt, |result| match result {
         Ok(report) => {
-            thalweg_client::explain_wait(&summary(report).replace('\n', " "));
-            !report.is_balanced() && report.hold != Some(Hold::Off)
+            thalweg_client::explain_wait(&report.summary().replace('\n', " "));
+            report.is_worth_waiting()
         }
         Err(failure) => thalweg_client::is_worth_waiting(failure),
     })
@@ -108,13 +181,23 @@ pub(crate) fn call(
     client: &mut Client,
     request: BalanceRequest,
 ) -> Result<BalanceResponse, Failure> {
-    let json = serde_json::to_vec(&request).expect("a request is representable in JSON");
-    let response = client.call_balancer(json.into(), matches!(request, BalanceRequest::Plan(_)))?;
-    match response.map(|it| serde_json::from_slice(&it)) {
-        Some(Ok(BalanceResponse::Refused(why))) => Err(Failure::failed(why)),
-        Some(Ok(BalanceResponse::Unavailable)) => Err(Failure::try_again(
+    match exchange(client, request)? {
+        BalanceResponse::Refused(why) => Err(Failure::failed(why)),
+        BalanceResponse::Unavailable => Err(Failure::try_again(
             "no controller answers; see 'thalweg cluster status'",
         )),
+        response => Ok(response),
+    }
+}
+
+fn exchange(client: &mut Client, request: BalanceRequest) -> Result<BalanceResponse, Failure> {
+    let json = serde_json::to_vec(&request).expect("a request is representable in JSON");
+    let is_query = matches!(
+        request,
+        BalanceRequest::Plan(_) | BalanceRequest::ShardMoves(_)
+    );
+    let response = client.call_balancer(json.into(), is_query)?;
+    match response.map(|it| serde_json::from_slice(&it)) {
         Some(Ok(response)) => Ok(response),
         Some(Err(_)) | None => Err(Failure::failed(
             "this broker does not know the command: it is not Thalweg, or an older version",
@@ -122,7 +205,16 @@ pub(crate) fn call(
     }
 }
 
-fn to_json(report: &Report) -> Value {
+fn to_json(overview: &Overview) -> Value {
+    let report = &overview.plan;
+    let shard_moves = overview.topics().map(|(node, it)| {
+        json!({
+            "topic": &*it.topic,
+            "node": node.broker_id(),
+            "state": it.state.name(),
+            "detail": it.detail,
+        })
+    });
     let ids = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(|node| node.broker_id()));
     let node = |it: &NodeLoad| {
         json!({
@@ -144,16 +236,18 @@ fn to_json(report: &Report) -> Value {
         })
     };
     json!({
-        "is_balanced": report.is_balanced(),
+        "is_balanced": overview.is_balanced(),
         "waits_for": report.hold.map(|hold| hold.to_string()),
         "nodes": report.nodes.iter().map(node).collect::<Value>(),
         "moves": report.moves.iter().map(planned).collect::<Value>(),
         "moves_left": report.moves_left,
         "bytes_left": report.bytes_left,
+        "shard_moves": overview.shards.is_some().then(|| shard_moves.collect::<Value>()),
     })
 }
 
-fn to_text(report: &Report) -> String {
+fn to_text(overview: &Overview) -> String {
+    let report = &overview.plan;
     let mut text = String::new();
     if !report.nodes.is_empty() {
         let mut table = Table::new(&["node", "shards", "leads", "replicas", "bytes"]);
@@ -178,10 +272,27 @@ fn to_text(report: &Report) -> String {
         }
         let _ = writeln!(text, "{table}\n");
     }
+    let mut topics = Vec::from_iter(overview.topics());
+    topics.sort_by_key(|(_, it)| it.state);
+    if !topics.is_empty() {
+        let mut table = Table::new(&["topic", "node", "between shards", "detail"]);
+        for (NodeId(node), it) in topics.into_iter().take(LINES_MAX) {
+            table.row(vec![
+                shown(&it.topic).to_string(),
+                node.to_string(),
+                it.state.name().to_owned(),
+                shown(&it.detail).to_string(),
+            ]);
+        }
+        let _ = writeln!(text, "{table}\n");
+    }
+    if overview.shards.is_none() {
+        text += "Moves between shards are not shown until all nodes run release 0.7 or later.\n";
+    }
     for it in &report.down_nodes {
         let _ = writeln!(text, "{}", it.text);
     }
-    text + &summary(report)
+    text + &overview.summary()
 }
 
 fn summary(report: &Report) -> String {
@@ -200,6 +311,53 @@ fn summary(report: &Report) -> String {
 mod tests {
     use super::*;
     use thalweg_cluster::balance::Reason;
+
+    fn without_shard_moves(plan: Report) -> Overview {
+        let shards = Some(Vec::new());
+        Overview { plan, shards }
+    }
+
+    #[test]
+    fn a_due_move_between_shards_is_named_and_is_awaited_unless_it_needs_a_command() {
+        use ShardMoveState::{Limited, Moving, Off, Waiting};
+        let overview_of = |state| {
+            let (topic, detail) = ("t".into(), "the reason".into());
+            let topics = vec![TopicShards {
+                state,
+                topic,
+                detail,
+            }];
+            Overview {
+                plan: Report::default(),
+                shards: Some(vec![ShardReport {
+                    node: NodeId(2),
+                    topics,
+                }]),
+            }
+        };
+        let all = [Moving, Waiting, Off, Limited].map(overview_of);
+        let unknown = Overview {
+            plan: Report::default(),
+            shards: None,
+        };
+
+        assert_eq!(
+            all.each_ref().map(Overview::is_balanced),
+            [false, false, false, true]
+        );
+        assert_eq!(
+            all.each_ref().map(Overview::is_worth_waiting),
+            [true, true, false, false]
+        );
+        assert!(all.iter().all(|it| to_text(it).contains("the reason")));
+        assert_eq!(
+            overview_of(Waiting).summary(),
+            "Topics left to move between shards: 1.\n't' on node 2 is waiting: the reason."
+        );
+        assert_eq!(to_json(&overview_of(Off))["shard_moves"][0]["node"], 2000);
+        assert_eq!(to_json(&unknown)["shard_moves"], Value::Null);
+        assert!(to_text(&unknown).contains("are not shown"));
+    }
 
     #[test]
     fn a_report_names_its_moves_and_is_balanced_only_if_a_plan_has_found_none() {
@@ -223,6 +381,7 @@ mod tests {
             hold: Some(Hold::Missing(NodeId(2))),
             ..Report::default()
         };
+        let [off, missing, balanced] = [off, missing, Report::default()].map(without_shard_moves);
 
         let text = to_text(&off);
         assert!(
@@ -236,6 +395,6 @@ mod tests {
         assert_eq!(to_json(&off)["moves"][0]["target"], json!([1000, 3000]));
         assert_eq!(to_json(&missing)["is_balanced"], json!(false));
         assert!(to_text(&missing).starts_with("Balancing waits for node 2"));
-        assert_eq!(to_text(&Report::default()), "Nothing needs to move.");
+        assert_eq!(to_text(&balanced), "Nothing needs to move.");
     }
 }

@@ -79,14 +79,17 @@ Examples:
   thalweg cluster balance --wait 1h
 
 JSON fields:
-  is_balanced  true if a plan was made and has no move
+  is_balanced  true if a plan was made and has no move, and none between shards is due
   waits_for    why no move starts now, or null
   nodes        id, shards, leads, replicas and bytes of each node when the plan was made; empty
                while the cluster is unhealthy. A partition below a hundredth of the mean size
                counts as empty
   moves        the first 1,000 moves that are left: topic, partition, replicas, target, the bytes
                to copy, and the reason, which is removal, racks, bytes, replicas or leaders
-  moves_left, bytes_left  the totals of all moves";
+  moves_left, bytes_left  the totals of all moves between nodes
+  shard_moves  the topics that do not lie on a node's shards as they should: topic, node, detail,
+               and the state, which is moving, waiting, off, or limited if no move is due. It is
+               null while a node runs a release before 0.7";
 
 pub(crate) const CLUSTER_VERIFY: &str = "\
 Example:

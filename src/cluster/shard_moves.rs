@@ -24,7 +24,7 @@ use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId};
 
-pub use plan::{Relocation, ShardPlan, ShardPlanLimits};
+pub use plan::{DueMoves, Obstacle, Relocation, ShardPlan, ShardPlanLimits};
 
 /// Replicas of one topic and one replica set that move to another shard of their node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::disk_survey::{Ages, DiskSurvey, RecordAges};
-use thalweg_base::{ShardId, Span, Ticks, WallMs, is_planted};
+use thalweg_base::{ByteCount, ShardId, Span, Ticks, WallMs, is_planted};
 use thalweg_journal::{Journal, SpaceReport};
 
 /// A step frees 1/100 of the disk, and more only to keep up with the writes.
@@ -26,6 +26,8 @@ const REPORT_AGE_MAX: Span = Span::seconds(2);
 pub struct DiskReport {
     space: SpaceReport,
     tolerated_dead_bytes: u64,
+    /// The space of the replicas that moves have copied, and that will go on one side.
+    duplicate_bytes: u64,
     ages: Arc<RecordAges>,
 }
 
@@ -81,6 +83,8 @@ pub struct DiskPlanner {
     reports: BTreeMap<ShardId, (DiskReport, Ticks)>,
     /// The last estimates of the bytes that the journals can use, newest first, by file system.
     capacities: BTreeMap<u64, [u64; ESTIMATES]>,
+    /// The last sums of `DiskReport::duplicate_bytes`, likewise.
+    duplicates: BTreeMap<u64, [u64; ESTIMATES]>,
     /// The sum of `SpaceReport::appended` at the last plan, by file system.
     appended: BTreeMap<u64, u64>,
 }
@@ -102,10 +106,16 @@ struct Disk {
 
 impl DiskReport {
     /// Returns `None` until the free space is known, and the survey has a result.
-    pub fn of(journal: &Journal, survey: &DiskSurvey, now: Ticks) -> Option<Self> {
+    pub fn of(
+        journal: &Journal,
+        survey: &DiskSurvey,
+        duplicates: ByteCount,
+        now: Ticks,
+    ) -> Option<Self> {
         Some(Self {
             space: journal.space_report(now)?,
             tolerated_dead_bytes: journal.tolerated_dead_bytes().0,
+            duplicate_bytes: duplicates.0,
             ages: survey.ages()?,
         })
     }
@@ -155,6 +165,10 @@ impl DiskPlanner {
     /// A query of free space is older than the sizes of the journals. The files that were deleted
     /// in between seem to be another program's, and would cause a second deletion of their size. So
     /// only the largest of the last few estimates of the journals' capacity counts.
+    ///
+    /// A move between shards stores its partitions twice for a while. That may exceed the mark,
+    /// because the space comes back without a deletion. The two shards report at different times,
+    /// and the switch may lie in between, so here too the largest of the last few sums counts.
     fn measure(&mut self, id: u64, shards: &[ShardId], percent: u64, now: Ticks) -> Option<Disk> {
         let recent_report = |shard: &ShardId| {
             let (report, at) = self.reports.get(shard)?;
@@ -165,10 +179,9 @@ impl DiskPlanner {
         let SpaceReport { disk, low, .. } = reports.first()?.space;
         let usable = reports.iter().map(|it| it.space.disk.usable.0).min()?;
         let (files, recent): (u64, u64) = (sum_of(|it| it.files.0), sum_of(|it| it.recent.0));
-        let capacity = usable + files;
-        let estimates = self.capacities.entry(id).or_insert([capacity; ESTIMATES]);
-        estimates.rotate_right(1);
-        estimates[0] = capacity;
+        let capacity = largest_recent(self.capacities.entry(id).or_default(), usable + files);
+        let duplicates = reports.iter().map(|it| it.duplicate_bytes).sum();
+        let duplicates = largest_recent(self.duplicates.entry(id).or_default(), duplicates);
         let appended: u64 = sum_of(|it| it.appended.0);
         let before = self.appended.insert(id, appended).unwrap_or(appended);
         let mut ages = RecordAges::default();
@@ -179,14 +192,25 @@ impl DiskPlanner {
         let needed = (low.0 + recent).min(disk.free_at(LOWERED_MARK_PERCENT_MIN).0);
         Some(Disk {
             total: disk.total.0,
-            free: estimates.iter().max()? - files + sum_of(|it| it.reclaimable.0) + fronts,
-            wanted: disk.free_at(percent).0.max(needed),
+            free: capacity - files + sum_of(|it| it.reclaimable.0) + fronts,
+            wanted: disk
+                .free_at(percent)
+                .0
+                .saturating_sub(duplicates)
+                .max(needed),
             needed,
             appended: appended.saturating_sub(before),
             tolerated: dead + ages.trimmed_bytes - fronts,
             ages,
         })
     }
+}
+
+/// Replaces the oldest of the estimates with `newest`, and returns the largest.
+fn largest_recent(estimates: &mut [u64; ESTIMATES], newest: u64) -> u64 {
+    estimates.rotate_right(1);
+    estimates[0] = newest;
+    estimates.iter().copied().fold(0, u64::max)
 }
 
 impl Disk {

@@ -138,9 +138,10 @@ impl Shard {
     }
 
     fn report_disk(&mut self, time: RetentionTime) {
+        let duplicates = self.duplicate_bytes();
         let (journal, survey) = (&mut self.replicas.journal, &mut self.disk_retention.survey);
         survey.advance(&self.replicas.partitions, journal, time);
-        let report = DiskReport::of(journal, survey, time.ticks);
+        let report = DiskReport::of(journal, survey, duplicates, time.ticks);
         journal.survey();
         if let Some(report) = report {
             self.send_disk_message(ShardId::ZERO, DiskMessage::Report(report));

@@ -4,7 +4,8 @@
 
 The cases run side by side. In `single` and `cluster`, a producer that never retries writes ten times
 the size of the smallest volume. In `low_mark` it writes slowly, and in `other_program` a file takes
-all free space. The script needs root, and exits with 77 if it cannot mount.
+all free space. In `widening`, partitions move between shards. The script needs root, and exits with
+77 if it cannot mount.
 """
 
 import contextlib
@@ -21,7 +22,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
 
-from harness import TIMEOUT_S, Cluster, free_ports
+from harness import TIMEOUT_S, Cluster, free_ports, wait_for
 from raw_client import Connection, batch, produce_errors, produce_frame
 from small_volume import volume
 
@@ -38,6 +39,8 @@ ROUND_BYTES = PARTITIONS * RECORD_BYTES * IN_FLIGHT
 SPARED = {"compacted": "cleanup.policy=compact", "both": "cleanup.policy=compact,delete",
           "for-ever": "retention.ms=-1"}
 OBSERVATION_S = 1
+#: A disk above its mark has records deleted within so many observations.
+QUIET_SAMPLES = 4
 
 Json = dict[str, Any]
 
@@ -265,8 +268,36 @@ def other_program(thalweg: str, folder: Path) -> str:
         return f"with a minimum of {minimum_s} s, records left a full disk after {age:.1f} s"
 
 
+def widening(thalweg: str, folder: Path) -> str:
+    """A topic that keeps its disk at the mark gets more shards, and loses no record for that."""
+    options = ["--shards", "4", f"--override={MARK}=40", f"--override={MINIMUM}=1000"]
+    with started(thalweg, folder, [2 * SMALLEST_BYTES], options) as nodes:
+        while min(nodes.starts(1)) == 0:
+            nodes.write(4 * ROUND_BYTES, 32 * MIB)
+        samples: list[list[int]] = []
+
+        def has_stopped_deleting() -> bool:
+            samples.append(nodes.starts(1))
+            return samples[-QUIET_SAMPLES:] == samples[-1:] * QUIET_SAMPLES
+
+        wait_for("the deletions end", has_stopped_deleting, poll_s=OBSERVATION_S)
+        before = samples[-1]
+
+        nodes.run("config", "set", "--topic", TOPIC, "shard.count=4")
+        due = nodes.json("cluster", "balance")
+        done = nodes.json("cluster", "balance", "--wait", "80s")
+
+        samples.clear()
+        wait_for("no deletion follows", has_stopped_deleting, poll_s=OBSERVATION_S)
+        assert not due["is_balanced"] and due["shard_moves"][0]["topic"] == TOPIC, due
+        assert done["shard_moves"] == [], done
+        assert samples[-1] == before, (before, samples[-1])
+        return "a topic at the mark went from 2 to 4 shards, and no record was deleted"
+
+
 CASES: dict[str, Callable[[str, Path], str]] = {
-    "single": single, "cluster": cluster, "low_mark": low_mark, "other_program": other_program}
+    "single": single, "cluster": cluster, "low_mark": low_mark, "other_program": other_program,
+    "widening": widening}
 
 
 def main(thalweg: str, folder: str, *names: str) -> None:

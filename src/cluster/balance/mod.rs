@@ -26,7 +26,7 @@ pub use balancer::{Balancer, Context, Settings};
 pub use loads::{Host, Loads};
 pub use protocol::{
     BalanceRequest, BalanceResponse, DownNode, Hold, NodeLoad, PlannedMove, Reason, Report,
-    SizePage,
+    ShardMoveState, ShardReport, SizePage, TopicShards,
 };
 pub use state::BalanceCommand;
 

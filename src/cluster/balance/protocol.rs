@@ -28,6 +28,9 @@ pub enum BalanceRequest {
     },
     /// To a node that is to be removed: returns what a shard stores.
     Stored(ShardId),
+    /// From a client: returns the report of the first running node whose id is at least this. It is
+    /// passed on to that node from `MetadataVersion::Release0_7` on.
+    ShardMoves(NodeId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +47,49 @@ pub enum BalanceResponse {
         replicas: usize,
         copies: usize,
     },
+    /// `None` if there is no further node.
+    ShardMoves(Option<ShardReport>),
     /// The controller, or the shard, was not reached.
     Unavailable,
+}
+
+/// The topics that do not lie on a node's shards as they should.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardReport {
+    pub node: NodeId,
+    /// The first of them, ordered by state.
+    pub topics: Vec<TopicShards>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TopicShards {
+    pub state: ShardMoveState,
+    pub topic: Arc<str>,
+    /// The move in progress, or the reason and the remedy.
+    pub detail: String,
+}
+
+/// The state of a topic's moves between the shards of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ShardMoveState {
+    Moving,
+    /// A move is due, and starts once its obstacle is gone.
+    Waiting,
+    /// A move is due, and starts only after a command.
+    Off,
+    /// No move is due, although the topic does not have its `shard.count`.
+    Limited,
+}
+
+impl ShardMoveState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Moving => "moving",
+            Self::Waiting => "waiting",
+            Self::Off => "off",
+            Self::Limited => "limited",
+        }
+    }
 }
 
 /// Some of the partitions that a shard leads.

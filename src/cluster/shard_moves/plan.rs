@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::ShardMove;
 use crate::metadata::Metadata;
 use crate::replicas::SetId;
-use crate::topic::Topic;
+use crate::topic::{PartitionLocation, Topic};
 use crate::width::Width;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_journal::StreamId;
@@ -46,14 +46,75 @@ pub struct ShardPlanLimits<'a> {
     pub relocation: Option<Relocation>,
 }
 
+/// Why a partition's replica cannot move now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The partition has no leader, or its only replica is lost.
+    Offline,
+    Reassigning,
+    /// The replica on this node is not in the ISR.
+    OutOfSync(NodeId),
+    /// `ShardPlanLimits::is_deferred` holds for this stream.
+    Deferred(StreamId),
+}
+
+/// Whether a topic's due moves on a node can be made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DueMoves {
+    Possible,
+    /// None can. This is one of the partitions that would move.
+    Blocked {
+        partition: u32,
+        obstacle: Obstacle,
+    },
+}
+
+/// What the partitions of one move have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct GroupKey {
+    preferred_leader: NodeId,
+    shard: usize,
+    set: Option<SetId>,
+}
+
+/// The partitions of a topic that have one `GroupKey`.
+struct Group {
+    /// Those that may move now.
+    movable: Vec<u32>,
+    due: DueMoves,
+}
+
+/// A move of a group's partitions that would improve the placement.
+struct Step {
+    to: usize,
+    /// How much it helps, to compare it with others.
+    gain: u32,
+    partitions_max: u32,
+    /// The number of shards over which each leader's partitions are to be spread.
+    width: usize,
+    relocation: Option<Relocation>,
+}
+
+impl Step {
+    /// Returns a step that moves all partitions of its group.
+    fn of_relocation(relocation: Relocation, gain: u32) -> Self {
+        Self {
+            to: relocation.to,
+            gain,
+            partitions_max: u32::MAX,
+            width: 1,
+            relocation: Some(relocation),
+        }
+    }
+}
+
 /// A topic's replicas on the shards of one node.
 struct Spread<'a> {
     topic: &'a Topic,
     counts: Vec<u32>,
     /// `counts` for each preferred leader, so that leaders are spread too.
     by_leader: BTreeMap<NodeId, Vec<u32>>,
-    /// The partitions that may move now, by preferred leader, shard and replica set.
-    groups: BTreeMap<(NodeId, usize, Option<SetId>), Vec<u32>>,
+    groups: BTreeMap<GroupKey, Group>,
 }
 
 /// A possible move of some partitions of a group.
@@ -71,22 +132,48 @@ struct Planner<'a> {
     /// The shards that can take replicas.
     online: Vec<usize>,
     best: Option<Candidate>,
-    is_blocked: bool,
+    /// The topics for which a step was considered.
+    due: BTreeMap<Uuid, DueMoves>,
 }
 
 impl Metadata {
     /// Returns the next move between a node's shards. Internal topics stay.
     pub fn plan_shard_move(&self, node: NodeId, limits: &ShardPlanLimits<'_>) -> ShardPlan {
-        let is_online = |it: &usize| !self.is_storage_offline(node, ShardId(*it as u16));
-        let mut planner = Planner {
-            metadata: self,
+        let planner = Planner::run(self, node, limits);
+        match planner.best {
+            Some(best) => ShardPlan::Move(best.what, best.relocation),
+            None if planner.due.is_empty() => ShardPlan::Even,
+            None => ShardPlan::Blocked,
+        }
+    }
+
+    /// Returns the ids of the topics among whose moves `plan_shard_move` chooses.
+    pub fn due_shard_moves(
+        &self,
+        node: NodeId,
+        limits: &ShardPlanLimits<'_>,
+    ) -> BTreeMap<Uuid, DueMoves> {
+        Planner::run(self, node, limits).due
+    }
+
+    /// Returns the shards of a node that can take replicas.
+    pub fn online_shards(&self, node: NodeId) -> impl Iterator<Item = usize> {
+        let is_online = move |it: &usize| !self.is_storage_offline(node, ShardId(*it as u16));
+        (0..self.shard_count(node)).filter(is_online)
+    }
+}
+
+impl<'m> Planner<'m> {
+    fn run(metadata: &'m Metadata, node: NodeId, limits: &'m ShardPlanLimits<'m>) -> Self {
+        let mut planner = Self {
+            metadata,
             node,
             limits,
-            online: (0..self.shard_count(node)).filter(is_online).collect(),
+            online: metadata.online_shards(node).collect(),
             best: None,
-            is_blocked: false,
+            due: BTreeMap::new(),
         };
-        let topics = self.topics().filter(|it| {
+        let topics = metadata.topics().filter(|it| {
             (limits.evens_shards || it.config.shard_count.is_some())
                 && !it.is_internal()
                 && !(limits.is_excluded)(it)
@@ -99,15 +186,28 @@ impl Metadata {
         if planner.best.is_none() && limits.evens_shards {
             planner.consider_totals(&spreads);
         }
-        match planner.best {
-            Some(best) => ShardPlan::Move(best.what, best.relocation),
-            None if planner.is_blocked => ShardPlan::Blocked,
-            None => ShardPlan::Even,
-        }
+        planner
     }
-}
 
-impl Planner<'_> {
+    /// Returns what keeps a replica of this node on its shard. The switch starts a leader epoch, so
+    /// it also waits for the replicas of the other nodes.
+    fn obstacle(&self, location: PartitionLocation) -> Option<Obstacle> {
+        if let Some(set) = location.set.and_then(|set| self.metadata.set(set))
+            && set.leader.is_some()
+        {
+            if set.is_reassigning() {
+                return Some(Obstacle::Reassigning);
+            }
+            if let Some(node) = set.nodes.iter().find(|it| !set.is_in_sync(**it)) {
+                return Some(Obstacle::OutOfSync(*node));
+            }
+        }
+        if !self.metadata.is_settled(self.node, location) {
+            return Some(Obstacle::Offline);
+        }
+        (self.limits.is_deferred)(location.stream).then_some(Obstacle::Deferred(location.stream))
+    }
+
     fn count<'a>(&self, topic: &'a Topic) -> Spread<'a> {
         let (metadata, node) = (self.metadata, self.node);
         let shards = metadata.shard_count(node);
@@ -129,11 +229,25 @@ impl Planner<'_> {
                 .by_leader
                 .entry(leader)
                 .or_insert_with(|| vec![0; shards])[shard] += 1;
-            let may_move = set.is_none_or(|set| set.has_full_isr())
-                && metadata.is_settled(node, location)
-                && !(self.limits.is_deferred)(location.stream);
-            let group = spread.groups.entry((leader, shard, location.set));
-            (group.or_default()).extend(may_move.then_some(location.partition));
+            let key = GroupKey {
+                preferred_leader: leader,
+                shard,
+                set: location.set,
+            };
+            let partition = location.partition;
+            let due = match self.obstacle(location) {
+                Some(obstacle) => DueMoves::Blocked {
+                    partition,
+                    obstacle,
+                },
+                None => DueMoves::Possible,
+            };
+            let movable = Vec::new();
+            let group = spread.groups.entry(key).or_insert(Group { movable, due });
+            if due == DueMoves::Possible {
+                group.movable.push(partition);
+                group.due = due;
+            }
         }
         spread
     }
@@ -144,7 +258,7 @@ impl Planner<'_> {
             return;
         };
         let counts = &spread.counts;
-        let sets = spread.groups.keys().map(|(_, _, set)| *set);
+        let sets = spread.groups.keys().map(|key| key.set);
         let elsewhere = BTreeSet::from_iter(sets.flat_map(|it| self.shards_on_equal_nodes(it)));
         let mut targets = self.online.clone();
         // All nodes must keep the same shards, however far their moves have got.
@@ -160,19 +274,25 @@ impl Planner<'_> {
         targets.truncate(width.into());
         // Placement leaves small differences, which are not worth a copy.
         let tolerance = (mean_of(counts, targets.len()) / 2).max(1);
-        for (group, partitions) in &spread.groups {
-            let (from, is_kept) = (group.1, targets.contains(&group.1));
+        for key in spread.groups.keys() {
+            let (from, is_kept) = (key.shard, targets.contains(&key.shard));
             for to in targets.iter().copied() {
                 let difference = counts[from].saturating_sub(counts[to]);
-                let is_direct = self.shards_on_equal_nodes(group.2).any(|it| it == to);
+                let is_direct = self.shards_on_equal_nodes(key.set).any(|it| it == to);
                 let tolerance = if is_direct { 1 } else { tolerance };
-                let (gain, count_max) = match is_kept {
+                let (gain, partitions_max) = match is_kept {
                     true if difference <= tolerance => continue,
                     true => (difference, difference / 2),
                     false => (u32::MAX - counts[to], u32::MAX),
                 };
-                let step = (to, gain, count_max, targets.len());
-                self.consider(spread, (*group, partitions), step, None);
+                let step = Step {
+                    to,
+                    gain,
+                    partitions_max,
+                    width: targets.len(),
+                    relocation: None,
+                };
+                self.consider(spread, key, step);
             }
         }
     }
@@ -187,9 +307,8 @@ impl Planner<'_> {
         let Some(relocation) = self.limits.relocation.filter(is_due) else {
             return;
         };
-        for (group, partitions) in (spread.groups.iter()).filter(|it| it.0.1 == relocation.from) {
-            let step = (relocation.to, u32::MAX, u32::MAX, 1);
-            self.consider(spread, (*group, partitions), step, Some(relocation));
+        for key in (spread.groups.keys()).filter(|key| key.shard == relocation.from) {
+            self.consider(spread, key, Step::of_relocation(relocation, u32::MAX));
         }
     }
 
@@ -203,8 +322,8 @@ impl Planner<'_> {
             let (topic, counts) = (spread.topic, &spread.counts);
             let wanted = Width::of_new(&topic.name, &topic.config, topic.partition_count()).wanted;
             let used = counts.iter().filter(|it| **it > 0).count();
-            for (group, partitions) in &spread.groups {
-                let (from, alike) = (group.1, &spread.by_leader[&group.0]);
+            for key in spread.groups.keys() {
+                let (from, alike) = (key.shard, &spread.by_leader[&key.preferred_leader]);
                 let emptiest = |is_used: bool| {
                     let shards = self
                         .online
@@ -212,46 +331,60 @@ impl Planner<'_> {
                         .filter(|to| is_used == (counts[**to] > 0));
                     (shards.copied()).min_by_key(|to| (totals[*to], counts[*to], alike[*to]))
                 };
-                let direct = self.shards_on_equal_nodes(group.2);
+                let direct = self.shards_on_equal_nodes(key.set);
                 let targets = direct.chain([true, false].into_iter().filter_map(emptiest));
                 for to in Vec::from_iter(targets.filter(|to| self.online.contains(to))) {
                     let difference = totals[from].saturating_sub(totals[to]);
-                    let group = (*group, partitions);
                     if difference <= tolerance {
                         continue;
                     }
                     if counts[to] > 0 || used < wanted {
-                        let step = (to, difference, difference / 2, shards.min(used.max(wanted)));
-                        self.consider(spread, group, step, None);
+                        let step = Step {
+                            to,
+                            gain: difference,
+                            partitions_max: difference / 2,
+                            width: shards.min(used.max(wanted)),
+                            relocation: None,
+                        };
+                        self.consider(spread, key, step);
                     } else if counts[from] < difference {
                         let topic = topic.id;
-                        let relocation = Some(Relocation { topic, from, to });
-                        self.consider(spread, group, (to, difference, u32::MAX, 1), relocation);
+                        let relocation = Relocation { topic, from, to };
+                        self.consider(spread, key, Step::of_relocation(relocation, difference));
                     }
                 }
             }
         }
     }
 
-    /// Keeps the move of a group's partitions to `to`, if it is the best so far. It takes at most
-    /// `count_max`, and only its leader's share of `width` shards unless other nodes have moved.
-    fn consider(
-        &mut self,
-        spread: &Spread<'_>,
-        ((leader, from, set), partitions): ((NodeId, usize, Option<SetId>), &Vec<u32>),
-        (to, gain, count_max, width): (usize, u32, u32, usize),
-        relocation: Option<Relocation>,
-    ) {
-        self.is_blocked |= partitions.is_empty();
-        let alike = &spread.by_leader[&leader];
-        let is_direct = self.shards_on_equal_nodes(set).any(|it| it == to);
+    /// Keeps a step as the next move, if it is the best so far. It takes only its leader's share of
+    /// the partitions, unless other nodes have made the same move.
+    fn consider(&mut self, spread: &Spread<'_>, key: &GroupKey, step: Step) {
+        let Group {
+            movable: partitions,
+            due,
+        } = &spread.groups[key];
+        let due_of_topic = self.due.entry(spread.topic.id).or_insert(*due);
+        if *due == DueMoves::Possible {
+            *due_of_topic = *due;
+        }
+        let (from, to) = (key.shard, step.to);
+        let alike = &spread.by_leader[&key.preferred_leader];
+        let is_direct = self.shards_on_equal_nodes(key.set).any(|it| it == to);
         let surplus = |counts: &[u32]| i64::from(counts[from]) - i64::from(counts[to]);
-        let rank = (is_direct, gain, surplus(&spread.counts), surplus(alike));
+        let rank = (
+            is_direct,
+            step.gain,
+            surplus(&spread.counts),
+            surplus(alike),
+        );
         if partitions.is_empty() || self.best.as_ref().is_some_and(|it| it.rank >= rank) {
             return;
         }
-        let share = mean_of(alike, width).saturating_sub(alike[to]).max(1);
-        let count = count_max.min(if is_direct { u32::MAX } else { share });
+        let share = mean_of(alike, step.width).saturating_sub(alike[to]).max(1);
+        let count = step
+            .partitions_max
+            .min(if is_direct { u32::MAX } else { share });
         let count = (count as usize).min(self.limits.partitions_max);
         let what = ShardMove {
             node: self.node,
@@ -263,7 +396,7 @@ impl Planner<'_> {
         self.best = Some(Candidate {
             rank,
             what,
-            relocation,
+            relocation: step.relocation,
         });
     }
 

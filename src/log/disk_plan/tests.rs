@@ -1,5 +1,4 @@
 use super::*;
-use thalweg_base::ByteCount;
 use thalweg_runtime::DiskSpace;
 
 const NOW: (WallMs, Ticks) = (WallMs(100), Ticks(0));
@@ -27,6 +26,7 @@ fn report(usable: u64) -> DiskReport {
     DiskReport {
         space,
         tolerated_dead_bytes: 0,
+        duplicate_bytes: 0,
         ages: Arc::new(ages),
     }
 }
@@ -101,6 +101,22 @@ fn a_step_takes_a_share_of_records_with_one_timestamp() {
         (cutoff.whole.0, cutoff.last.0, cutoff.taken, cutoff.of),
         (-1, 7, 10, 500)
     );
+}
+
+#[test]
+fn nothing_is_deleted_for_the_copy_of_a_move_unless_producers_need_its_space() {
+    let with_copy = |usable| DiskReport {
+        duplicate_bytes: 170,
+        ..report(usable)
+    };
+    let mut planner = DiskPlanner::default();
+    let mut deleted_after = |report| deleted(plans_of(&mut planner, &[(0, report)], 80)[0]);
+
+    let during_the_copy = deleted_after(with_copy(60));
+    let after_the_switch = [(); ESTIMATES].map(|()| deleted_after(report(60)));
+
+    assert_eq!((during_the_copy, after_the_switch), (0, [0, 0, 0, 10]));
+    assert_eq!(deleted(plan(with_copy(49), 80)), 10);
 }
 
 #[test]

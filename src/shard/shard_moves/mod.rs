@@ -8,12 +8,13 @@
 //! One move runs at a time. Shard 0 plans it (`scheduler`), and has the target shard create future
 //! replicas (`target`). The source shard copies the records, freezes its replicas, and proposes the
 //! switch once the copies are flushed and read back (`source`). `thalweg_cluster::shard_moves`
-//! explains why that is safe, and `switch_count` and `leftovers` check a start. Start reading at
-//! `ShardMoveMessage`.
+//! explains why that is safe, and `switch_count` and `leftovers` check a start. `report` tells
+//! `thalweg cluster balance` what the moves wait for. Start reading at `ShardMoveMessage`.
 
 pub mod protocol;
 
 mod leftovers;
+mod report;
 mod scheduler;
 mod source;
 mod switch_count;
@@ -26,11 +27,14 @@ use crate::machine::Shard;
 use crate::message::{Message, Outcome};
 use crate::timers::Timer;
 use crate::turn::Turn;
-use thalweg_base::{ShardId, Span, Ticks};
-use thalweg_cluster::Command;
+use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_cluster::balance::{Settings, ShardReport};
+use thalweg_cluster::{Command, Metadata};
 use thalweg_journal::StreamId;
 
-use protocol::{Job, MoveError, ShardMoveMessage};
+use protocol::{Job, MoveError, Pause, ShardMoveMessage};
+use report::Reporter;
 use scheduler::{Next, Scheduler};
 use source::{Context, Source, Step};
 use target::Target;
@@ -150,22 +154,16 @@ impl Shard {
     }
 
     fn schedule_shard_move(&mut self) {
-        let (Some(scheduler), Some(image)) =
-            (&mut self.shard_moves.scheduler, &self.metadata.image)
-        else {
+        let is_due = |it: &Scheduler| it.is_due(self.turn.now.ticks);
+        let is_due = self.shard_moves.scheduler.as_ref().is_some_and(is_due);
+        let Some(image) = self.metadata.image.as_ref().filter(|_| is_due) else {
             return;
         };
-        if !scheduler.is_due(self.turn.now.ticks) {
-            return;
-        }
         let settings = self.metadata.broker_config(&self.config).balance_settings();
-        let is_possible = match self.cluster {
-            Some(_) => image.may_mix_shards(),
-            // A former member that runs alone has replica sets that nothing replicates.
-            None => image.member(self.config.node).is_none(),
+        let may_move = self.shard_moves_pause(image, &settings).is_none();
+        let Some(scheduler) = &mut self.shard_moves.scheduler else {
+            return;
         };
-        let is_running = self.lifecycle.stopping.is_none() && self.metadata.failed.is_empty();
-        let may_move = is_possible && is_running && settings.is_enabled != Some(false);
         let image = may_move.then_some(image);
         match scheduler.next(self.config.node, image, &settings, &mut self.turn) {
             Next::Wait => {}
@@ -174,6 +172,46 @@ impl Shard {
             }
             Next::Done => self.shard_moves.scheduler = None,
         }
+    }
+
+    /// Returns why this node starts no move at all.
+    fn shard_moves_pause(&self, image: &Metadata, settings: &Settings) -> Option<Pause> {
+        let is_clustered = self.cluster.is_some();
+        if settings.is_enabled == Some(false) || is_clustered && !image.may_mix_shards() {
+            Some(Pause::Off)
+        } else if !is_clustered && image.member(self.config.node).is_some() {
+            Some(Pause::Alone)
+        } else if let Some(shard) = self.metadata.failed.iter().next() {
+            Some(Pause::FailedShard(*shard))
+        } else {
+            self.lifecycle.stopping.is_some().then_some(Pause::Stopping)
+        }
+    }
+
+    /// Returns the state of this node's moves, once it has metadata. Call on shard 0.
+    pub(crate) fn shard_report(&self) -> Option<ShardReport> {
+        let metadata = self.metadata.image()?;
+        let settings = self.metadata.broker_config(&self.config).balance_settings();
+        let reporter = Reporter {
+            metadata,
+            node: self.config.node,
+            scheduler: self.shard_moves.scheduler.as_ref(),
+            pause: self.shard_moves_pause(metadata, &settings),
+            settings: &settings,
+            now: self.turn.now.ticks,
+        };
+        Some(reporter.report())
+    }
+
+    /// Returns the disk space of this shard's future and former replicas. No record is deleted to
+    /// make room for these, because a move keeps only one of its two sides.
+    pub(crate) fn duplicate_bytes(&self) -> ByteCount {
+        let (partitions, journal) = (&self.replicas.partitions, &self.replicas.journal);
+        let mut streams = partitions.next_former_replicas(PARTITIONS_CHANGED_PER_TURN_MAX);
+        streams.extend(self.shard_moves.target.iter().flat_map(Target::streams));
+        streams.retain(|it| partitions.is_changing_shard(*it));
+        let parts = streams.iter().flat_map(|it| journal.retained_extents(*it));
+        ByteCount(parts.map(|it| it.stored.0).sum())
     }
 
     fn on_shard_move_ended(&mut self, result: Result<(), MoveError>) {
@@ -192,6 +230,10 @@ impl Shard {
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {
             Some(_) => (job.what.from, ShardMoveMessage::Start(job)),
+            None if is_current => (
+                ShardId::ZERO,
+                ShardMoveMessage::Ended(Err(MoveError::FormerReplica)),
+            ),
             None => (
                 ShardId::ZERO,
                 ShardMoveMessage::Ended(Err(MoveError::Obsolete)),

@@ -42,13 +42,28 @@ pub enum ShardMoveMessage {
     Compared { stream: StreamId, has_all: bool },
 }
 
+/// The reason why a node starts no move at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// `auto.balance.enable` is false, or is not yet set in a cluster that predates it.
+    Off,
+    /// A former member of a cluster runs alone, with replica sets that nothing replicates.
+    Alone,
+    FailedShard(ShardId),
+    Stopping,
+}
+
 /// The reason why a move is abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveError {
     Obsolete,
+    /// The target shard still has an earlier replica or copy.
+    FormerReplica,
     Stopped,
     TooLarge,
     NoSpace,
+    /// The partitions would stay on another disk, which has no room for them below its mark.
+    AboveMark,
     TooSlow,
     Log(LogError),
 }
@@ -61,7 +76,15 @@ impl std::fmt::Display for MoveError {
             }
             Self::Stopped => "balancing was turned off, or the topic excluded",
             Self::TooLarge => "the partitions are too large to move together",
-            Self::NoSpace => "the disk of the new shard has too little free space",
+            Self::NoSpace => {
+                "the disk of the new shard lacks free space of twice the partition's size; enlarge \
+                 it, or lower a retention or log.retention.disk.percent"
+            }
+            Self::AboveMark => {
+                "the new shard is on another disk, which would have to delete records to stay \
+                 below log.retention.disk.percent; enlarge it, or raise the mark"
+            }
+            Self::FormerReplica => "the new shard has not yet deleted an earlier copy",
             Self::TooSlow => "the new shard does not keep up with the producers",
             Self::Log(error) => return write!(f, "the copy failed: {error:?}"),
         })

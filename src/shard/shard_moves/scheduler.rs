@@ -32,6 +32,14 @@ pub enum Next {
     Done,
 }
 
+/// The last failure of a replica that has moved alone.
+#[derive(Clone, Copy, Debug)]
+pub struct Failure {
+    pub error: MoveError,
+    pub retry_at: Ticks,
+    backoff: Span,
+}
+
 #[derive(Debug)]
 pub struct Scheduler {
     running: Option<Arc<Job>>,
@@ -39,8 +47,7 @@ pub struct Scheduler {
     /// The most partitions of the next move. It is halved after a failure, so that one damaged or
     /// oversized replica does not keep the others from moving.
     partitions_max: usize,
-    /// The backoff of each replica that has failed alone, and its end.
-    deferred: BTreeMap<StreamId, (Span, Ticks)>,
+    failures: BTreeMap<StreamId, Failure>,
     moved: usize,
     /// Whether the node has got more shards, so that all topics may move.
     evens_shards: bool,
@@ -53,7 +60,7 @@ impl Scheduler {
             running: None,
             plan_at: turn.wake_shard_moves_after(PLAN_INTERVAL),
             partitions_max: partitions_per_move_max(),
-            deferred: BTreeMap::new(),
+            failures: BTreeMap::new(),
             moved: 0,
             evens_shards,
             relocation: None,
@@ -65,7 +72,33 @@ impl Scheduler {
         self.running.is_none() && self.plan_at <= now
     }
 
-    /// Plans the next move. `metadata` is `None` while nothing may move.
+    /// Returns the move in progress.
+    pub fn running(&self) -> Option<&Job> {
+        self.running.as_deref()
+    }
+
+    pub fn failure(&self, stream: StreamId) -> Option<Failure> {
+        self.failures.get(&stream).copied()
+    }
+
+    /// Calls `plan` with the limits of the next move.
+    pub fn with_limits<T>(
+        &self,
+        settings: &Settings,
+        now: Ticks,
+        plan: impl FnOnce(&ShardPlanLimits<'_>) -> T,
+    ) -> T {
+        plan(&ShardPlanLimits {
+            is_excluded: &|topic| settings.excluded.contains(&*topic.name),
+            is_deferred: &|stream| self.failure(stream).is_some_and(|it| now < it.retry_at),
+            partitions_max: self.partitions_max,
+            evens_shards: self.evens_shards,
+            relocation: self.relocation,
+        })
+    }
+
+    /// Plans the next move. `metadata` is `None` while nothing may move. That ends all backoffs, so
+    /// an operator who has removed a cause can turn balancing off and on to retry at once.
     pub fn next(
         &mut self,
         node: NodeId,
@@ -73,15 +106,9 @@ impl Scheduler {
         settings: &Settings,
         turn: &mut Turn,
     ) -> Next {
-        let now = turn.now.ticks;
-        let limits = ShardPlanLimits {
-            is_excluded: &|topic| settings.excluded.contains(&*topic.name),
-            is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),
-            partitions_max: self.partitions_max,
-            evens_shards: self.evens_shards,
-            relocation: self.relocation,
-        };
-        let plan = metadata.map(|it| (it, it.plan_shard_move(node, &limits)));
+        let plan = self.with_limits(settings, turn.now.ticks, |limits| {
+            metadata.map(|it| (it, it.plan_shard_move(node, limits)))
+        });
         match plan {
             Some((_, ShardPlan::Even)) => {
                 if self.evens_shards {
@@ -96,7 +123,8 @@ impl Scheduler {
                 self.running = job_of(what, image).map(Arc::new);
                 self.running.iter().for_each(|job| log(job, "moving"));
             }
-            Some((_, ShardPlan::Blocked)) | None => {}
+            Some((_, ShardPlan::Blocked)) => {}
+            None => self.failures.clear(),
         }
         self.plan_at = turn.wake_shard_moves_after(PLAN_INTERVAL);
         self.running.clone().map_or(Next::Wait, Next::Start)
@@ -110,10 +138,18 @@ impl Scheduler {
                 self.moved += streams.len();
                 self.partitions_max = partitions_per_move_max().min(2 * self.partitions_max);
             }
-            (Err(_), [stream]) => {
-                let last = self.deferred.get(stream).map_or(PLAN_INTERVAL, |it| it.0);
+            (Err(error), [stream]) => {
+                let last = self.failure(*stream).map_or(PLAN_INTERVAL, |it| it.backoff);
                 let backoff = Span(2 * last.0).min(BACKOFF_MAX);
-                (self.deferred).insert(*stream, (backoff, turn.now.ticks + backoff));
+                let retry_at = turn.now.ticks + backoff;
+                self.failures.insert(
+                    *stream,
+                    Failure {
+                        error,
+                        retry_at,
+                        backoff,
+                    },
+                );
             }
             (Err(_), streams) => self.partitions_max = streams.len() / 2,
         }

@@ -9,8 +9,9 @@ use super::protocol::{CopyPart, Job, MoveError, ShardMoveMessage};
 use crate::config::ShardConfig;
 use crate::partitions::ReplicaManager;
 use crate::turn::Turn;
-use thalweg_base::{ByteCount, Span};
-use thalweg_journal::{Index, Journal, JournalError, ReadDone, ScrubRange, Sequence};
+use thalweg_base::{ByteCount, ShardId, Span};
+use thalweg_cluster::shard_moves::ShardMove;
+use thalweg_journal::{Index, Journal, JournalError, ReadDone, ScrubRange, Sequence, StreamId};
 
 /// The time between two checks for the flush of a round.
 const FLUSH_CHECK_INTERVAL: Span = Span::millis(1);
@@ -63,7 +64,13 @@ impl Target {
         }
         let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
         let result = match part {
-            CopyPart::Size(bytes) => check_space(*bytes, journal, config),
+            CopyPart::Size(bytes) => check_space(*bytes, &job.what, journal, config),
+            // With a mark, records would now be deleted to make room for the producers.
+            CopyPart::Entries { .. }
+                if journal.bytes_to_mark().is_some() && journal.is_space_low() =>
+            {
+                Err(MoveError::NoSpace)
+            }
             CopyPart::Entries {
                 stream,
                 start,
@@ -132,6 +139,11 @@ impl Target {
         }
     }
 
+    /// Returns the streams of the future replicas.
+    pub fn streams(&self) -> &[StreamId] {
+        &self.job.streams
+    }
+
     /// Returns true while a read is in flight.
     pub fn is_reading(&self) -> bool {
         self.reading.is_some()
@@ -156,13 +168,25 @@ impl Target {
 }
 
 /// Checks that a copy takes at most half of the space that is left before producers are refused,
-/// or before records are deleted for space.
-fn check_space(bytes: ByteCount, journal: &Journal, config: &ShardConfig) -> Result<(), MoveError> {
+/// and that it causes no deletion for `log.retention.disk.percent`.
+///
+/// Within one file system, a move frees as much as it takes, so it may exceed the mark meanwhile:
+/// see `Shard::duplicate_bytes`. On another one, the partitions must fit below the mark.
+fn check_space(
+    bytes: ByteCount,
+    what: &ShardMove,
+    journal: &Journal,
+    config: &ShardConfig,
+) -> Result<(), MoveError> {
     let reserve = config.journal.reserve_bytes.0 + 2 * config.journal.segment_bytes.0;
     let usable = journal.disk_space().map_or(u64::MAX, |it| it.usable.0);
-    let to_mark = journal.bytes_to_mark().map_or(u64::MAX, |it| it.0);
-    match usable.saturating_sub(reserve).min(to_mark) / 2 >= bytes.0 {
-        true => Ok(()),
-        false => Err(MoveError::NoSpace),
+    let file_system = |shard: ShardId| config.file_systems[usize::from(shard.0)];
+    let changes_disk = file_system(what.from) != file_system(what.to);
+    if usable.saturating_sub(reserve) / 2 < bytes.0 {
+        Err(MoveError::NoSpace)
+    } else if changes_disk && journal.bytes_to_mark().is_some_and(|it| it.0 / 2 < bytes.0) {
+        Err(MoveError::AboveMark)
+    } else {
+        Ok(())
     }
 }

@@ -1,5 +1,5 @@
 //! The requests of `thalweg cluster balance`, `remove-node` and `demote`, which the controller
-//! answers.
+//! answers. Only the moves between shards are reported by their own node.
 //!
 //! They are a tagged field of ListPartitionReassignments if they only read, and otherwise of
 //! AlterPartitionReassignments, so the ACLs of these APIs apply. Other brokers ignore the field.
@@ -13,8 +13,9 @@ use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::TokenOwner;
+use thalweg_base::NodeId;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse};
-use thalweg_cluster::{Command, ConditionCommand, Refusal};
+use thalweg_cluster::{Command, ConditionCommand, MetadataVersion, Refusal};
 use thalweg_wire::ApiKey;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
@@ -33,7 +34,7 @@ impl Shard {
     pub(super) fn balance(&mut self, context: RequestContext, tag: &Bytes) {
         let may_alter = context.to.api == ApiKey::AlterPartitionReassignments;
         let request = serde_json::from_slice(tag).ok().filter(|it| match it {
-            BalanceRequest::Plan(_) => true,
+            BalanceRequest::Plan(_) | BalanceRequest::ShardMoves(_) => true,
             BalanceRequest::Start
             | BalanceRequest::Cordon(_)
             | BalanceRequest::Uncordon(_)
@@ -47,6 +48,9 @@ impl Shard {
             (None, _) => refused("the request is malformed, or not allowed in this API"),
             (Some(BalanceRequest::Plan(_)), _) if !is_clustered => {
                 BalanceResponse::Plan(Box::default())
+            }
+            (Some(BalanceRequest::ShardMoves(first)), _) => {
+                return self.query_shard_moves(context, first);
             }
             (Some(_), _) if !is_clustered => refused("the cluster has one node"),
             (Some(BalanceRequest::Cordon(node)), _) => {
@@ -68,12 +72,39 @@ impl Shard {
             }
             (Some(_), None) => BalanceResponse::Unavailable,
             (Some(request), Some(controller)) => {
-                let token = self.turn.next_token(TokenOwner::Call);
-                self.requests.calls.balance.insert(token, context);
-                return self.send_balance_request(controller, token, request);
+                return self.forward_balance_request(context, controller, request);
             }
         };
         self.respond_to_balance(context, &response);
+    }
+
+    /// Has the first running node from `first` on report the moves between its shards.
+    fn query_shard_moves(&mut self, context: RequestContext, first: NodeId) {
+        let node = match self.view().cluster_metadata() {
+            Some(it) if it.has_node_below(MetadataVersion::Release0_7) => {
+                let why = "a node runs a release before 0.7".to_owned();
+                return self.respond_to_balance(context, &BalanceResponse::Refused(why));
+            }
+            Some(it) => {
+                let nodes = it.nodes().map(|(node, _)| node);
+                nodes
+                    .filter(|node| *node >= first && it.is_live(*node))
+                    .min()
+            }
+            None => Some(self.config.node).filter(|node| *node >= first),
+        };
+        match node {
+            Some(node) => {
+                self.forward_balance_request(context, node, BalanceRequest::ShardMoves(node))
+            }
+            None => self.respond_to_balance(context, &BalanceResponse::ShardMoves(None)),
+        }
+    }
+
+    fn forward_balance_request(&mut self, context: RequestContext, to: NodeId, it: BalanceRequest) {
+        let token = self.turn.next_token(TokenOwner::Call);
+        self.requests.calls.balance.insert(token, context);
+        self.send_balance_request(to, token, it);
     }
 
     fn propose_balance_command(&mut self, context: RequestContext, command: BalanceCommand) {

@@ -109,6 +109,9 @@ impl Shard {
                 copies: self.replicas.partitions.set_aside_count(),
             }),
             BalanceRequest::Plan(number) => self.with_balancer(|it, at| it.report(at, number)),
+            BalanceRequest::ShardMoves(_) => {
+                (self.shard_report()).map(|it| BalanceResponse::ShardMoves(Some(it)))
+            }
             // The node that gets one of these from a client proposes it.
             BalanceRequest::Start
             | BalanceRequest::Cordon(_)

@@ -9,7 +9,7 @@ use super::Cluster;
 use super::reassignment::Clients;
 use thalweg_admin::BrokerKey;
 use thalweg_base::{NodeId, Span};
-use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, ENABLE_KEY, Report};
+use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, ENABLE_KEY, Report, ShardReport};
 use thalweg_shard::ShardConfig;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::AlterPartitionReassignmentsRequest;
@@ -52,6 +52,19 @@ impl Cluster {
             report.is_some()
         });
         report.expect("it is reported")
+    }
+
+    /// Returns what each running node says about the moves between its shards.
+    pub fn shard_reports(&mut self, at: usize) -> Vec<ShardReport> {
+        let mut reports: Vec<ShardReport> = Vec::new();
+        loop {
+            let first = NodeId(reports.last().map_or(0, |it| it.node.0 + 1));
+            match self.balance(at, BalanceRequest::ShardMoves(first)) {
+                BalanceResponse::ShardMoves(Some(report)) => reports.push(report),
+                BalanceResponse::ShardMoves(None) => return reports,
+                other => panic!("{first:?} gives no report: {other:?}"),
+            }
+        }
     }
 
     /// Counts the partitions of a topic on a node, as node 1 knows them.

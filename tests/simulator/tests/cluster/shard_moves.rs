@@ -1,5 +1,7 @@
 //! Tests of the moves between the shards of a node that was restarted with more of them.
 
+mod reports;
+
 use super::Cluster;
 use super::chance::HANGS;
 use super::reassignment::Clients;
