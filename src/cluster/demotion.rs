@@ -1,8 +1,11 @@
 //! Demoted nodes, which keep their replicas, but lead nothing and delay no commit.
 //!
-//! The commit rule is unchanged: a demoted node is simply kept out of every ISR that reaches min
-//! ISR without it. Its leaders go on sending it records, so it can join at once where it is needed.
-//! It gives up its leaderships by planned changes (`leader_transfer`).
+//! A demoted node is kept out of every ISR that has two other members, and reaches min ISR without
+//! it. Its leaders go on sending it records, so it can join where it is needed. It gives up its
+//! leaderships by planned changes (`leader_transfer`).
+//!
+//! With two replicas it therefore stays in the ISR, whatever min ISR is. Only a member of the ISR
+//! can take over from a failed leader, and a demotion must not cost a partition its failover.
 
 use std::sync::Arc;
 
@@ -18,6 +21,9 @@ use thalweg_base::{NodeId, WallMs};
 
 /// The config key that lets the controller demote a slow node.
 pub const AUTO_DEMOTE_KEY: &str = "auto.demote.enable";
+
+/// A demotion leaves at least this many replicas in an ISR: a leader, and one that can take over.
+const OTHERS_IN_ISR_MIN: usize = 2;
 
 /// A node that is slow again within this time of its recovery has relapsed.
 const RELAPSE_MS: i64 = 600_000;
@@ -55,7 +61,7 @@ impl Metadata {
 
     /// Returns true if `node` is demoted, and the set does not need it in its ISR.
     pub fn is_kept_out_of_isr(&self, set: &ReplicaSet, node: NodeId) -> bool {
-        if !self.is_demoted(node) {
+        if !self.may_leave_isr(set, node) {
             return false;
         }
         let others = (set.in_sync.iter()).filter(|it| **it != node && self.is_live(**it));
@@ -63,7 +69,28 @@ impl Metadata {
         let completes_move = set.is_reassigning()
             && set.target().contains(&node)
             && (set.target().iter()).all(|it| self.is_demoted(*it) || set.is_in_sync(*it));
-        others.count() >= usize::from(set.min_isr().max(1)) && !completes_move
+        others.count() >= OTHERS_IN_ISR_MIN.max(set.min_isr().into()) && !completes_move
+    }
+
+    /// Returns true if `node` is demoted, and the set has enough other replicas to do without it.
+    /// Those that a move is still adding do not count.
+    fn may_leave_isr(&self, set: &ReplicaSet, node: NodeId) -> bool {
+        let others = || (set.nodes.iter()).filter(|it| **it != node && !set.is_joining(**it));
+        self.is_demoted(node) && others().count() >= OTHERS_IN_ISR_MIN
+    }
+
+    /// Returns the replicas that a demotion may have taken out of the ISR, if only the leader is
+    /// left in it. The leader waits for them, or else it would commit to one disk.
+    pub fn demoted_second_copies(&self, set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
+        let is_alone = set.in_sync.len() < OTHERS_IN_ISR_MIN && set.has_min_isr();
+        set.nodes.iter().copied().filter(move |node| {
+            is_alone
+                && self.may_leave_isr(set, *node)
+                && !set.is_in_sync(*node)
+                && !set.is_joining(*node)
+                && self.is_live(*node)
+                && !self.is_storage_offline(*node, set.shard_on(*node))
+        })
     }
 
     /// Removes the demoted followers that the set does not need from its ISR.
@@ -155,6 +182,12 @@ impl Metadata {
     }
 }
 
+impl ReplicaSet {
+    fn is_joining(&self, node: NodeId) -> bool {
+        (self.joining.as_ref()).is_some_and(|it| it.nodes.contains(&node))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -215,6 +248,40 @@ mod tests {
 
         apply(&mut world, C, ConditionCommand::Demote);
         assert_eq!(world.set("t", 0).in_sync, [A, B]);
+    }
+
+    #[test]
+    fn with_two_replicas_a_demoted_node_stays_in_the_isr_and_takes_over() {
+        for nodes in [2, 3] {
+            let mut world = World::new(nodes, 1);
+            world.create("t", 1, Replicas::Listed(vec![vec![A, B]]), 1);
+            apply(&mut world, A, slow(true, 0));
+            world.transfer_leaderships();
+            let demoted = world.set("t", 0);
+            assert!(demoted.leader == Some(B) && demoted.has_full_isr());
+
+            world.fence(&[B]);
+
+            assert_eq!(world.set("t", 0).leader, Some(A));
+        }
+    }
+
+    #[test]
+    fn with_a_min_isr_of_1_a_demoted_node_is_needed_as_soon_as_the_leader_is_alone() {
+        let mut world = World::new(3, 1);
+        world.create("t", 1, Replicas::Listed(vec![vec![A, B, C]]), 1);
+        let needed =
+            |it: &World| Vec::from_iter(it.metadata.demoted_second_copies(&it.set("t", 0)));
+        apply(&mut world, C, ConditionCommand::Demote);
+        assert!(!join_isr(&mut world, C) && needed(&world).is_empty());
+
+        world.fence(&[B]);
+        assert_eq!(needed(&world), [C]);
+        world.fence(&[C]);
+        assert_eq!(needed(&world), []);
+        world.start(C);
+
+        assert!(join_isr(&mut world, C) && needed(&world).is_empty());
     }
 
     #[test]

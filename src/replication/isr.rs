@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
+use super::second_copy::FollowerProgress;
 use thalweg_base::liveness::LINK_LOST_MAX;
 use thalweg_base::{NodeId, Now, Ticks};
 use thalweg_cluster::{NodeShard, SetId};
@@ -85,6 +86,7 @@ impl Replicator {
             self.proposals.extend(state.maybe_propose_move());
             self.proposals.extend(state.maybe_propose_transfer());
             if !state.set.has_full_isr() {
+                state.second_copy.has_leader_acks = storage.partitions.has_leader_acks(*set);
                 let change = state.maybe_expand_isr(&self.links, &self.leaving);
                 self.proposals.extend(change);
             }
@@ -196,6 +198,12 @@ impl Replicator {
                 unready = Ticks::earliest([unready, failed.lags_since()]);
             }
         }
+        let progress = FollowerProgress {
+            sending: link.map(|it| &it.sending),
+            is_catching_up: !is_live,
+            fails_since: state.failed.get(&node).and_then(|it| it.lags_since()),
+        };
+        state.second_copy.tick(node, progress, now);
         let is_lagging = link.is_none_or(|it| is_lagging(it, unready, now));
         // Shrinking the ISR does not help a leader whose own storage is offline.
         let is_offline = self.offline.contains(self.direct(self.local_node));

@@ -10,6 +10,7 @@ use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::resignation::Isolation;
+use super::second_copy::SecondCopy;
 use super::throttle::{Window, is_move};
 use super::topic_move::TopicMove;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
@@ -60,6 +61,7 @@ pub struct LeaderState {
     pub is_demoted: bool,
     /// The demoted replicas that the ISR does not need. They neither join it nor are awaited.
     pub kept_out: Vec<NodeId>,
+    pub second_copy: SecondCopy,
     /// The start time of each follower's current log reconciliation or catch-up.
     pub unready: BTreeMap<NodeId, Ticks>,
     /// The followers that have refused the set or lost their link, and not caught up since.
@@ -89,6 +91,7 @@ impl LeaderState {
             isolation: Isolation::default(),
             is_demoted: false,
             kept_out: Vec::new(),
+            second_copy: SecondCopy::default(),
             reached: BTreeMap::new(),
             high_watermark: Sequence(0),
             committed_copy: CopyNumber(0),
@@ -222,7 +225,7 @@ impl LeaderState {
 
     /// Returns the priority of a follower's catch-up on this set.
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
-        if self.is_in_maximal_isr(node) {
+        if self.is_in_maximal_isr(node) || self.second_copy.awaited().any(|it| *it == node) {
             CatchUpPriority::Awaited
         } else if !self.set.has_min_isr() {
             CatchUpPriority::BelowMinIsr
@@ -236,12 +239,13 @@ impl LeaderState {
         }
     }
 
-    /// Returns the followers that the high watermark waits for: the maximal ISR and rejoining
-    /// replicas.
+    /// Returns the followers that the high watermark waits for: the maximal ISR, rejoining
+    /// replicas, and a demoted one that has the only second copy.
     pub fn awaited_followers(&self) -> impl Iterator<Item = &NodeId> {
         let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
         let others = self.set.in_sync.iter().chain(&self.pending_isr);
         let others = others.chain(awaited.map(|(node, _)| node));
+        let others = others.chain(self.second_copy.awaited());
         others.filter(|node| Some(**node) != self.set.leader)
     }
 

@@ -22,7 +22,8 @@
 //! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
-//! first. `resignation` replaces a leader that cannot replicate.
+//! first. `resignation` replaces a leader that cannot replicate. `second_copy` makes a leader that
+//! is alone in the ISR wait for a demoted follower.
 //!
 //! # Invariants
 //!
@@ -69,6 +70,7 @@ mod rejoining;
 mod relaxed;
 mod repair;
 mod resignation;
+mod second_copy;
 mod sending;
 mod set_changes;
 mod set_index;

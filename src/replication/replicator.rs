@@ -324,6 +324,7 @@ impl Replicator {
             state.is_demoted = metadata.is_demoted(self.local_node);
             let kept_out = |node: &NodeId| metadata.is_kept_out_of_isr(set, *node);
             state.kept_out = set.nodes.iter().copied().filter(kept_out).collect();
+            (state.second_copy).set_followers(metadata.demoted_second_copies(set));
             state.update_transfer(metadata, storage);
         }
         self.update_active(set.id);
