@@ -33,7 +33,7 @@ const RELAPSE_MS: i64 = 600_000;
 pub enum ConditionCommand {
     /// From an operator.
     Demote,
-    /// From an operator: ends any demotion.
+    /// From an operator: ends any demotion, and forgets that the node is or was slow.
     Promote,
     /// From the controller: names a slow node, and demotes it if `may_demote` and no other node is
     /// demoted or down.
@@ -123,7 +123,12 @@ impl Metadata {
                 ));
             }
             ConditionCommand::Demote => after.demoted_by = Some(DemotedBy::Operator),
-            ConditionCommand::Promote => after.demoted_by = None,
+            ConditionCommand::Promote => {
+                after = Condition {
+                    is_stopped: before.is_stopped,
+                    ..Condition::default()
+                }
+            }
             ConditionCommand::Slow {
                 cause,
                 may_demote,

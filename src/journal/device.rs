@@ -3,6 +3,7 @@
 use thalweg_base::Ticks;
 
 use super::journal::Journal;
+use super::requests::Reader;
 use super::sharing::writers::WriterCount;
 
 impl Journal {
@@ -16,6 +17,13 @@ impl Journal {
     /// Sets the budget of small write groups per second for all shards of the device together.
     pub fn limit_flushes(&mut self, per_second: Option<u64>) {
         self.writer.pacer.budget.device_rate = per_second;
+    }
+
+    /// Returns the bytes that were read from the device for consumers and for other replicas.
+    pub fn served_bytes(&self) -> u64 {
+        let counts = &self.writer.scheduler.read_counts;
+        let readers = [Reader::Fetch, Reader::CatchUp, Reader::Move];
+        readers.iter().map(|it| counts[*it as usize].bytes).sum()
     }
 
     /// Returns whether any shard of the device has just written a group.

@@ -7,11 +7,12 @@ use crate::confirmation::RaftPosition;
 use crate::connection::Role;
 use crate::failure_detector::Contact;
 use crate::kind::HEARTBEAT;
+use crate::round_trips::Distance;
 use thalweg_base::liveness::{
     FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX, SESSION_TIMEOUT,
 };
 use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
-use thalweg_cluster::slow_nodes::{AckSample, PeerSample};
+use thalweg_cluster::slow_nodes::{AckSample, PeerSample, PingSample};
 use thalweg_runtime::ConnectionId;
 
 /// The optional suffix of a heartbeat, followed by a timestamp. A ping carries the sender's time,
@@ -99,11 +100,12 @@ impl Peers {
         ack: Option<AckSample>,
         now: Ticks,
     ) -> PeerSample {
-        let pings =
-            |id: Option<ConnectionId>| Some(self.connections.get(&id?)?.round_trips.current(now));
+        let pings = |id: Option<ConnectionId>, distance: Distance| {
+            let (delay, stalled) = self.connections.get(&id?)?.round_trips.current(now);
+            let delay = distance.excess(delay);
+            Some(PingSample { delay, stalled })
+        };
         let ([control, records], is_first) = (contact.distances, self.shard == ShardId::ZERO);
-        let queued = pings(self.records_connection(node)).unwrap_or_default();
-        let ping = pings(contact.link.filter(|_| is_first));
         PeerSample {
             node,
             process: if contact.has_ended {
@@ -115,9 +117,8 @@ impl Peers {
                 delay: records.excess(it.delay),
                 ..it
             }),
-            ping: ping.map(|(delay, stalled)| (control.excess(delay), stalled)),
-            queued: records.excess(queued.0),
-            queue_stalled: queued.1,
+            ping: pings(contact.link.filter(|_| is_first), control),
+            queued: pings(self.records_connection(node), records).unwrap_or_default(),
             silence: if is_first {
                 now.since(contact.last_received)
             } else {

@@ -10,6 +10,9 @@ use crate::failure_detector::Contact;
 /// The minimum interval between log lines about a flapping link.
 const LINK_WAIT: Span = Span::seconds(10);
 
+/// An election takes less, so a longer time without a controller is logged.
+const NO_CONTROLLER_MAX: Span = Span::seconds(2);
+
 /// The state for logging membership and link events.
 #[derive(Debug, Default)]
 pub struct MembershipLog {
@@ -18,6 +21,15 @@ pub struct MembershipLog {
     behind: BTreeSet<NodeId>,
     /// Per peer, the throttle for link-down lines, and whether a link-up line is pending.
     links: BTreeMap<NodeId, (LogThrottle, bool)>,
+    controller: Option<KnownController>,
+}
+
+/// The last controller that this node knew.
+#[derive(Clone, Copy, Debug)]
+struct KnownController {
+    node: NodeId,
+    until: Ticks,
+    is_loss_logged: bool,
 }
 
 /// A change in the membership state of one node.
@@ -94,6 +106,37 @@ impl std::fmt::Display for LeaderChanges {
 }
 
 impl MembershipLog {
+    /// Logs a change of the controller, and a long time without one. Call on each tick.
+    pub fn on_controller(&mut self, controller: Option<NodeId>, now: Ticks) {
+        match (controller, &mut self.controller) {
+            (Some(NodeId(node)), Some(last)) if last.is_loss_logged => {
+                thalweg_base::info!("there is a controller again: node {node}")
+            }
+            (Some(node), Some(last)) if node != last.node => thalweg_base::info!(
+                "the controller has changed from node {} to node {}",
+                last.node.0,
+                node.0
+            ),
+            (None, Some(last))
+                if !last.is_loss_logged && now.since(last.until) >= NO_CONTROLLER_MAX =>
+            {
+                last.is_loss_logged = true;
+                thalweg_base::warn!(
+                    "there is no controller: until one is elected, the metadata cannot change and \
+                     no partition gets another leader"
+                );
+            }
+            _ => {}
+        }
+        if let Some(node) = controller {
+            self.controller = Some(KnownController {
+                node,
+                until: now,
+                is_loss_logged: false,
+            });
+        }
+    }
+
     /// Creates the state for `shard`. Every shard has links, but only shard 0 logs.
     pub fn of(shard: ShardId) -> Self {
         Self {

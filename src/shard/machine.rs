@@ -85,6 +85,9 @@ impl Machine for Shard {
         self.turn.now = now;
         self.replicas.set_time(now.ticks);
         self.turn.may_affect_storage |= always_affects_storage(&event);
+        if let Event::Received { count, .. } = event {
+            self.count_received(count);
+        }
         match event {
             Event::Started => self.started(),
             event if self.is_peer_event(&event) => self.peer_event(event),
@@ -140,12 +143,14 @@ impl Machine for Shard {
 
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
         self.turn.now = now;
+        let earlier_sends = actions.send.len();
         // Most turns of a connection's shard only pass requests and responses on.
         if std::mem::take(&mut self.turn.may_affect_storage) || self.lifecycle.stopping.is_some() {
             self.end_full_turn(now, actions);
         } else {
             self.end_turn_of_clients(actions);
         }
+        self.count_sent(&actions.send[earlier_sends..]);
         self.turn.end(actions);
         self.clients.listeners.end_turn(actions);
         actions.ask_clock |= std::mem::take(&mut self.replicas.retention.must_query_kernel);

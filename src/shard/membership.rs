@@ -2,6 +2,7 @@
 //! rejoin, and each node logs the peers that it is waiting for. Also answers joins, completes
 //! removals, and ends the process of a removed node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::api::calls::Proposer;
@@ -18,7 +19,7 @@ use thalweg_wire::awaited::Awaited;
 
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
-use super::health::slow_nodes::{log_condition, log_isr_shrinks};
+use super::health::slow_nodes::log_condition;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
 use super::stop::EXIT_STORAGE;
@@ -34,6 +35,14 @@ impl Shard {
         };
         if self.clients.listeners.state == ListenState::Starting {
             cluster.log_startup_wait(controller.is_undecided(), self.turn.now);
+        }
+    }
+
+    /// Logs when this node has lost the controller, and when it has another. Runs on shard 0.
+    pub(super) fn log_controller(&mut self) {
+        let (controller, now) = (self.metadata.quorum.leader, self.turn.now.ticks);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.membership_log.on_controller(controller, now);
         }
     }
 
@@ -331,6 +340,25 @@ fn replaced_disks(before: &[u64], after: &[u64]) -> &'static str {
         0 => "",
         replaced if replaced == pairs.len() => " with an empty disk",
         _ => " with an empty disk for some of its shards",
+    }
+}
+
+/// Logs the ISR shrinks of a change that no node's state explains, before it is applied.
+fn log_isr_shrinks(metadata: &Metadata, change: &Membership) {
+    let mut left = BTreeMap::<NodeId, u32>::new();
+    for after in change.sets.iter().filter(|_| change.node.is_none()) {
+        let before = metadata
+            .set(after.id)
+            .into_iter()
+            .flat_map(|it| &it.in_sync);
+        for node in before.filter(|it| !after.is_in_sync(**it)) {
+            *left.entry(*node).or_default() += metadata.set_load(after.id);
+        }
+    }
+    for (node, partitions) in left {
+        if partitions > 0 && metadata.is_live(node) && !metadata.is_demoted(node) {
+            thalweg_base::warn!(node = node.0, partitions, "a replica has left the ISR");
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::report::{FACTOR, LATE_MS, LatencyReport, PeerTimes, WINDOW};
+use super::report::{FACTOR, LatencyReport, WINDOW};
 use thalweg_base::liveness::{PEER_TICK, SUSPECT_SILENCE};
 use thalweg_base::{NodeId, Span, Ticks};
 
@@ -24,6 +24,20 @@ const RETRANSMIT_WINDOW: Span = Span::seconds(2);
 
 const BUCKET: Span = Span::seconds(1);
 const RATE_BUCKETS: usize = 3;
+/// Fewer bytes a second are reported as none, so that heartbeats alone cause no reports.
+const RATE_MIN: u64 = 100_000;
+
+/// The bytes that a shard has moved since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ByteTotals {
+    /// In the journal's write groups.
+    pub written: u64,
+    /// From the disk, for consumers and for other replicas.
+    pub read: u64,
+    /// To clients and peers.
+    pub sent: u64,
+    pub received: u64,
+}
 
 /// The state of a shard's own process and disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,8 +48,7 @@ pub struct LocalSample {
     pub write: Span,
     /// For how long it has completed none.
     pub stalled: Span,
-    /// The bytes that the journal has written since its start.
-    pub written_bytes: u64,
+    pub totals: ByteTotals,
     /// Whether the journal is sorting a segment.
     pub is_sorting: bool,
 }
@@ -52,6 +65,14 @@ pub struct AckSample {
     pub pending_bytes: usize,
 }
 
+/// The state of the pings on one connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PingSample {
+    pub delay: Span,
+    /// For how long one has been pending without any response arriving.
+    pub stalled: Span,
+}
+
 /// The state of a peer. Delays do not include the link's shortest round trip, because a distant
 /// node is not a slow one.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,12 +84,10 @@ pub struct PeerSample {
     /// Whether it is known to be slow or demoted, so that no other node is compared with it.
     pub is_slow: bool,
     pub ack: Option<AckSample>,
-    /// The delay of pings on the control connection, and the time since the last response.
-    pub ping: Option<(Span, Span)>,
-    /// The delay of pings behind records.
-    pub queued: Span,
-    /// For how long none of those has been answered.
-    pub queue_stalled: Span,
+    /// The pings on the control connection. Only shard 0 has one.
+    pub ping: Option<PingSample>,
+    /// The pings behind records.
+    pub queued: PingSample,
     /// The time since its last bytes. Only shard 0 gives it.
     pub silence: Span,
 }
@@ -82,14 +101,22 @@ struct PeerHistory {
     retransmitted_at: Option<Ticks>,
 }
 
+/// The samples of one `BUCKET`.
+#[derive(Debug)]
+struct Bucket {
+    start: Ticks,
+    totals_at_start: ByteTotals,
+    times: LatencyReport,
+}
+
 /// The samples of one shard in the last `WINDOW`.
 #[derive(Debug, Default)]
 pub struct LatencyMonitor {
-    /// The sums of each `BUCKET` with its start, oldest first. Their `write_rate` is in bytes.
-    buckets: VecDeque<(Ticks, LatencyReport)>,
+    /// Oldest first.
+    buckets: VecDeque<Bucket>,
     peers: BTreeMap<NodeId, PeerHistory>,
     sampled_at: Ticks,
-    written_bytes: u64,
+    totals: ByteTotals,
 }
 
 fn millis(span: Span) -> u64 {
@@ -100,14 +127,25 @@ fn stands_out(delay: Span, others: impl Iterator<Item = Span>) -> bool {
     delay >= DELAY_MIN && delay.0 / FACTOR >= others.max().unwrap_or_default().0
 }
 
+/// Returns whether a ping to one peer seems to be lost, while another peer answers at once.
+fn is_retransmitting(peers: &[PeerSample]) -> bool {
+    let well = peers.iter().filter(|it| it.is_live && !it.is_slow);
+    let mut delays = well.filter_map(PeerSample::ping_delay);
+    delays.clone().any(|it| it >= RETRANSMIT_MIN) && delays.any(|it| it < DELAY_MIN)
+}
+
 impl PeerSample {
+    fn ping_delay(&self) -> Option<Span> {
+        Some(self.ping?.delay)
+    }
+
     /// Returns whether the peer alone is late. `write` is the time of the local disk.
     fn is_late(&self, all: &[Self], write: Span) -> bool {
         let others = || (all.iter()).filter(|it| it.node != self.node && !it.is_slow);
         let acks = others().filter_map(|it| Some(it.ack?.delay)).chain([write]);
-        let pings = others().filter_map(|it| Some(it.ping?.0));
+        let pings = others().filter_map(Self::ping_delay);
         (self.ack).is_some_and(|it| it.stalled < STALL_MAX && stands_out(it.delay, acks))
-            || (self.ping).is_some_and(|it| it.1 < STALL_MAX && stands_out(it.0, pings))
+            || (self.ping).is_some_and(|it| it.stalled < STALL_MAX && stands_out(it.delay, pings))
     }
 }
 
@@ -120,18 +158,18 @@ impl LatencyMonitor {
         self.peers
             .retain(|node, _| peers.iter().any(|it| it.node == *node));
         peers.iter().for_each(|it| self.follow(it, peers, now));
-        while (self.buckets.pop_front_if(|it| now.since(it.0) >= WINDOW)).is_some() {}
-        if self
-            .buckets
-            .back()
-            .is_none_or(|it| now.since(it.0) >= BUCKET)
-        {
-            self.buckets.push_back((now, LatencyReport::default()));
+        self.buckets.retain(|it| now.since(it.start) < WINDOW);
+        if (self.buckets.back()).is_none_or(|it| now.since(it.start) >= BUCKET) {
+            self.buckets.push_back(Bucket {
+                start: now,
+                totals_at_start: self.totals,
+                times: LatencyReport::default(),
+            });
         }
-        let (_, sums) = self.buckets.back_mut().expect("it was just added");
+        self.totals = local.totals;
+        let sums = &mut self.buckets.back_mut().expect("it was just added").times;
 
-        let before = std::mem::replace(&mut self.written_bytes, local.written_bytes);
-        sums.write_rate += local.written_bytes - before;
+        sums.retransmitting_ms += ms * u64::from(is_retransmitting(peers));
         sums.sorting_ms += ms * u64::from(local.is_sorting);
         if local.paused >= DELAY_MIN {
             sums.paused_ms += millis(local.paused.min(STALL_MAX));
@@ -146,15 +184,15 @@ impl LatencyMonitor {
         }
         for peer in peers.iter().filter(|it| it.is_live) {
             let ack = peer.ack.unwrap_or_default();
-            let ping = peer.ping.unwrap_or_default().0;
-            let is_link_slow = ping.max(peer.queued) >= DELAY_MIN;
+            let ping = peer.ping.unwrap_or_default().delay;
+            let is_link_slow = ping.max(peer.queued.delay) >= DELAY_MIN;
             let is_delayed = ack.delay.max(ping) >= DELAY_MIN || ack.pending_bytes >= BUSY_BYTES;
             if is_delayed || is_link_slow || ack.is_copying {
                 let times = sums.peers.entry(peer.node).or_default();
                 times.delayed_ms += ms * u64::from(is_delayed);
                 times.late_ms += ms * u64::from(peer.is_late(peers, local.write));
                 times.link_ms += ms * u64::from(is_link_slow);
-                let is_queued = peer.queued >= DELAY_MIN && peer.queue_stalled < STALL_MAX;
+                let is_queued = peer.queued.delay >= DELAY_MIN && peer.queued.stalled < STALL_MAX;
                 times.queued_ms += ms * u64::from(is_queued);
                 times.copying_ms += ms * u64::from(ack.is_copying);
             }
@@ -170,9 +208,9 @@ impl LatencyMonitor {
             history.process = peer.process;
         }
         if is_replaced || !peer.is_live {
-            (self.buckets.iter_mut()).for_each(|it| _ = it.1.peers.remove(&peer.node));
+            (self.buckets.iter_mut()).for_each(|it| _ = it.times.peers.remove(&peer.node));
         }
-        if peer.queued.max(peer.ping.unwrap_or_default().0) >= RETRANSMIT_MIN {
+        if peer.queued.delay.max(peer.ping.unwrap_or_default().delay) >= RETRANSMIT_MIN {
             history.retransmitted_at = Some(now);
         }
         if peer.silence < SUSPECT_SILENCE {
@@ -196,23 +234,24 @@ impl LatencyMonitor {
 
     pub fn report(&self, now: Ticks) -> LatencyReport {
         let mut report = LatencyReport::default();
-        for (_, sums) in &self.buckets {
-            report.combine(sums, u64::saturating_add);
+        for bucket in &self.buckets {
+            report.combine(&bucket.times, u64::saturating_add);
         }
         report.disk_delay /= 1_000;
-        let recent = self.buckets.iter().rev().take(RATE_BUCKETS);
-        let (since, bytes) = recent.fold((now, 0), |sum, it| (it.0, sum.1 + it.1.write_rate));
-        report.write_rate = bytes * 1_000 / millis(now.since(since).max(BUCKET));
+        if let Some(first) = self.buckets.iter().rev().take(RATE_BUCKETS).next_back() {
+            let ms = millis(now.since(first.start).max(BUCKET));
+            let rate = |total: fn(ByteTotals) -> u64| {
+                let rate = (total(self.totals) - total(first.totals_at_start)) * 1_000 / ms;
+                if rate < RATE_MIN { 0 } else { rate }
+            };
+            report.write_rate = rate(|it| it.written);
+            report.read_rate = rate(|it| it.read);
+            report.send_rate = rate(|it| it.sent);
+            report.receive_rate = rate(|it| it.received);
+        }
         for (node, history) in &self.peers {
             if history.flapped_at.is_some_and(|at| now.since(at) < WINDOW) {
-                let flaps = PeerTimes {
-                    delayed_ms: 2 * LATE_MS,
-                    late_ms: 2 * LATE_MS,
-                    link_ms: 2 * LATE_MS,
-                    flaps: true,
-                    ..PeerTimes::default()
-                };
-                report.peers.insert(*node, flaps);
+                report.peers.entry(*node).or_default().flaps = true;
             }
         }
         report

@@ -1,4 +1,7 @@
 //! What a node has observed in the last `WINDOW`. All times are in milliseconds.
+//!
+//! A report travels as JSON. Release 0.6.0 skips the fields that it does not know, and those that
+//! its reports lack are zero, which excuses nothing.
 
 use std::collections::BTreeMap;
 
@@ -47,8 +50,13 @@ pub struct LatencyReport {
     pub(super) longest_write_ms: u64,
     /// For how long a segment was being sorted.
     pub(super) sorting_ms: u64,
-    /// The bytes that were written per second, in the last two or three.
+    /// For how long a ping to one peer seemed to be lost, while another peer answered at once.
+    pub(super) retransmitting_ms: u64,
+    /// The rates of `ByteTotals` in the last two or three seconds, in bytes a second.
     pub(super) write_rate: u64,
+    pub(super) read_rate: u64,
+    pub(super) send_rate: u64,
+    pub(super) receive_rate: u64,
 }
 
 impl LatencyReport {
@@ -73,7 +81,22 @@ impl LatencyReport {
         self.sorting_ms = join(self.sorting_ms, other.sorting_ms);
         self.disk_delay = join(self.disk_delay, other.disk_delay);
         self.longest_write_ms = self.longest_write_ms.max(other.longest_write_ms);
+        self.retransmitting_ms = join(self.retransmitting_ms, other.retransmitting_ms);
         self.write_rate = self.write_rate.saturating_add(other.write_rate);
+        self.read_rate = self.read_rate.saturating_add(other.read_rate);
+        self.send_rate = self.send_rate.saturating_add(other.send_rate);
+        self.receive_rate = self.receive_rate.saturating_add(other.receive_rate);
+    }
+
+    /// Returns the nodes that have been late since `before`, the previous report of the node `from`.
+    /// The sums alone would not show for a whole `WINDOW` that a fault has ended.
+    pub(super) fn later_than(&self, before: &Self, from: NodeId) -> impl Iterator<Item = NodeId> {
+        let is_late = self.late_ms > before.late_ms || self.paused_ms > before.paused_ms;
+        let late_peers = self.peers.iter().filter(|(peer, now)| {
+            let before = before.of(**peer);
+            now.late_ms > before.late_ms || now.queued_ms > before.queued_ms || now.flaps
+        });
+        (late_peers.map(|(peer, _)| *peer)).chain(is_late.then_some(from))
     }
 
     pub(super) fn of(&self, node: NodeId) -> PeerTimes {

@@ -1,8 +1,10 @@
 //! Three monitors and the detector, on samples that a closure gives.
 
+use std::collections::BTreeMap;
+
 use super::*;
-use crate::Command;
 use crate::test_world::World;
+use crate::{Command, ConditionCommand};
 use thalweg_base::condition::SlowCause;
 use thalweg_base::{NodeId, Now, Span, Ticks, WallMs};
 
@@ -14,6 +16,7 @@ struct Nodes {
     world: World,
     monitors: [LatencyMonitor; 3],
     detector: SlowNodeDetector,
+    verdicts: BTreeMap<NodeId, Verdict>,
     ms: u64,
 }
 
@@ -26,6 +29,7 @@ impl Nodes {
             world: World::new(3, 1),
             monitors: Default::default(),
             detector: SlowNodeDetector::default(),
+            verdicts: BTreeMap::new(),
             ms: 0,
         }
     }
@@ -52,8 +56,17 @@ impl Nodes {
             (self.detector).on_report(observer, report.expect("it was just encoded"), ticks);
         }
         let wall = WallMs(self.ms as i64);
-        let commands: Vec<Command> = self.detector.decide(metadata, true, Now { ticks, wall });
-        commands.iter().for_each(|it| _ = metadata.apply(it));
+        let decisions = self.detector.decide(metadata, true, Now { ticks, wall });
+        (decisions.commands.iter()).for_each(|it| _ = metadata.apply(it));
+        self.verdicts.extend(decisions.new_verdicts);
+    }
+
+    fn run_for(&mut self, seconds: u64, fault: Fault) {
+        (0..seconds * 1_000 / TICK_MS).for_each(|_| self.tick(fault));
+    }
+
+    fn promote(&mut self, node: NodeId) {
+        (self.world).apply(&Command::Condition(node, ConditionCommand::Promote));
     }
 
     /// Returns the whole seconds until a node's state changes, if that takes less than a minute.
@@ -87,12 +100,32 @@ fn delay_acks(peer: &mut PeerSample, ms: u64) {
 
 fn delay_link(peer: &mut PeerSample) {
     delay_acks(peer, 200);
-    peer.ping = Some((Span::millis(200), Span(0)));
+    peer.ping.get_or_insert_default().delay = Span::millis(200);
+}
+
+fn slow_disk_of(node: NodeId, observer: NodeId, local: &mut LocalSample, peers: &mut [PeerSample]) {
+    local.write = Span::millis(if observer == node { 100 } else { 1 });
+    (peers.iter_mut().filter(|it| it.node == node)).for_each(|it| delay_acks(it, 200));
 }
 
 fn slow_disk(observer: NodeId, local: &mut LocalSample, peers: &mut [PeerSample], _: u64) {
-    local.write = Span::millis(if observer == SICK { 100 } else { 1 });
-    sick(peers).for_each(|it| delay_acks(it, 200));
+    slow_disk_of(SICK, observer, local, peers);
+}
+
+fn no_fault(_: NodeId, _: &mut LocalSample, _: &mut [PeerSample], _: u64) {}
+
+/// Delays all links of `SICK`, which sends `OWN` kilobytes a second, while the others send `OTHERS`.
+fn slow_links<const OWN: u64, const OTHERS: u64>(
+    observer: NodeId,
+    local: &mut LocalSample,
+    peers: &mut [PeerSample],
+    ms: u64,
+) {
+    local.totals.sent = ms * if observer == SICK { OWN } else { OTHERS };
+    (peers
+        .iter_mut()
+        .filter(|it| observer == SICK || it.node == SICK))
+    .for_each(delay_link);
 }
 
 #[test]
@@ -137,7 +170,7 @@ fn the_queue_at_the_slowest_of_overloaded_nodes_names_nobody() {
     };
     let at_its_quota: Fault = |observer, local, peers, ms| {
         slow_disk(observer, local, peers, ms);
-        local.written_bytes = 125_000 * ms;
+        local.totals.written = 125_000 * ms;
     };
     let catching_up: Fault = |observer, local, peers, ms| {
         slow_disk(observer, local, peers, ms);
@@ -157,7 +190,7 @@ fn more_load_excuses_a_slow_disk_only_if_the_other_disks_have_queues_too() {
             SICK => (200, own_bytes),
             _ => (others_ms, 1_000),
         };
-        (local.write, local.written_bytes) = (Span::millis(write_ms), bytes * ms);
+        (local.write, local.totals.written) = (Span::millis(write_ms), bytes * ms);
     }
     let overloaded: Fault = |observer, local, peers, ms| {
         slow_disk(observer, local, peers, ms);
@@ -182,7 +215,9 @@ fn more_load_excuses_a_slow_disk_only_if_the_other_disks_have_queues_too() {
 fn one_long_pause_names_nobody_and_a_second_one_does() {
     fn pause(peers: &mut [PeerSample], silence_ms: u64) {
         let silence = Span::millis(if silence_ms < 2_500 { silence_ms } else { 0 });
-        sick(peers).for_each(|it| (it.silence, it.ping) = (silence, Some((silence, silence))));
+        let (delay, stalled) = (silence, silence);
+        let ping = Some(PingSample { delay, stalled });
+        sick(peers).for_each(|it| (it.silence, it.ping) = (silence, ping));
     }
 
     assert_eq!(cause_of(|_, _, peers, ms| pause(peers, ms)), None);
@@ -197,10 +232,120 @@ fn a_node_is_taken_back_after_a_wait_that_doubles_with_each_relapse() {
     let waits = [(); 3].map(|()| {
         assert_eq!(nodes.seconds_until_change(slow_disk), Some(1));
         assert_eq!(nodes.seconds_until_change(slow_disk), None);
-        nodes
-            .seconds_until_change(|_, _, _, _| {})
-            .map(|it| it.div_ceil(10))
+        nodes.seconds_until_change(no_fault)
     });
 
-    assert_eq!(waits, [1, 2, 4].map(Some));
+    // It counts as late for 3 s after its last delay.
+    assert_eq!(waits, [13, 23, 43].map(Some));
+}
+
+#[test]
+fn a_link_is_blamed_only_if_it_cannot_be_full() {
+    fn lossy<const OWN: u64>(by: NodeId, local: &mut LocalSample, all: &mut [PeerSample], ms: u64) {
+        slow_links::<OWN, 0>(by, local, all, ms);
+        if by == SICK {
+            all[usize::from(ms.is_multiple_of(100))].ping = Some(PingSample::default());
+        }
+    }
+    let full: [Fault; 3] = [
+        slow_links::<2_000, 0>,
+        slow_links::<12_000, 10_000>,
+        lossy::<12_000>,
+    ];
+    let bad: [Fault; 3] = [
+        slow_links::<500, 0>,
+        slow_links::<12_000, 12_000>,
+        lossy::<2_000>,
+    ];
+
+    assert_eq!(full.map(cause_of), [None; 3]);
+    assert_eq!(bad.map(cause_of), [Some(SlowCause::Network); 3]);
+}
+
+#[test]
+fn a_replay_excuses_a_slow_disk_and_the_most_traffic_a_throttled_process() {
+    let replay: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        local.totals.read = 5_000 * ms * u64::from(observer == SICK);
+    };
+    let at_its_quota: Fault = |observer, local, peers, ms| {
+        slow_links::<50_000, 1_000>(observer, local, peers, ms);
+        local.paused = Span::millis(if observer == SICK { 40 } else { 0 });
+    };
+
+    assert_eq!([replay, at_its_quota].map(cause_of), [None, None]);
+}
+
+#[test]
+fn an_acquittal_has_its_reason() {
+    let mut nodes = Nodes::new();
+
+    nodes.run_for(5, slow_links::<12_000, 0>);
+
+    let reasons = [NodeId(1), SICK].map(|it| nodes.verdicts[&it].reason);
+    let expected = [
+        "it is not much later than the others",
+        "it is late, but has a heavy load",
+    ];
+    assert_eq!(reasons, expected);
+}
+
+#[test]
+fn the_backlog_and_the_load_that_follow_a_demotion_do_not_end_it() {
+    let mut nodes = Nodes::new();
+    nodes.run_for(5, slow_disk);
+    let left_behind: Fault = |observer, local, peers, ms| {
+        slow_disk(observer, local, peers, ms);
+        local.totals.written = 50_000 * ms;
+        sick(peers).for_each(|it| it.ack.get_or_insert_default().is_copying = true);
+    };
+
+    assert_eq!(nodes.seconds_until_change(left_behind), None);
+}
+
+#[test]
+fn a_promotion_clears_the_name_and_the_relapses_and_only_later_delays_name_the_node_again() {
+    let promoted = || {
+        let mut nodes = Nodes::new();
+        nodes.run_for(5, slow_disk);
+        nodes.run_for(15, no_fault);
+        nodes.run_for(5, slow_disk);
+        assert_eq!(nodes.world.metadata.condition(SICK).relapses, 1);
+        nodes.promote(SICK);
+        assert_eq!(nodes.world.metadata.condition(SICK), Default::default());
+        nodes
+    };
+
+    assert_eq!(promoted().seconds_until_change(no_fault), None);
+    assert_eq!(promoted().seconds_until_change(slow_disk), Some(10));
+}
+
+#[test]
+fn a_node_that_has_just_become_well_makes_way_for_a_slow_one() {
+    let mut nodes = Nodes::new();
+    nodes.run_for(5, slow_disk);
+
+    nodes.run_for(4, |by, local, peers, _| {
+        slow_disk_of(NodeId(1), by, local, peers)
+    });
+
+    let demoted = NODES.map(|it| nodes.world.metadata.is_demoted(it));
+    assert_eq!(demoted, [true, false, false]);
+}
+
+#[test]
+fn a_report_of_release_0_6_is_read_and_its_fields_keep_their_names() {
+    let old = serde_json::json!({
+        "peers": {"3": {"delayed_ms": 1, "late_ms": 2, "link_ms": 3, "queued_ms": 4,
+            "copying_ms": 5, "flaps": true}},
+        "late_ms": 6, "paused_ms": 7, "disk_delay": 8, "longest_write_ms": 9, "sorting_ms": 10,
+        "write_rate": 11,
+    });
+
+    let report = LatencyReport::decode(old.to_string().as_bytes()).expect("it is valid");
+
+    let new: serde_json::Value = serde_json::from_slice(&report.encode()).expect("it is JSON");
+    for (name, value) in old.as_object().expect("it is one") {
+        assert_eq!(&new[name], value, "{name}");
+    }
 }

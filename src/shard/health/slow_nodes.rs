@@ -6,32 +6,47 @@ use std::collections::BTreeMap;
 use thalweg_base::condition::{Condition, DemotedBy, SlowCause};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::slow_nodes::{
-    LatencyMonitor, LatencyReport, LocalSample, PeerSample, REPORT_INTERVAL, SlowNodeDetector,
+    ByteTotals, LatencyMonitor, LatencyReport, LocalSample, PeerSample, REPORT_INTERVAL,
+    SlowNodeDetector, Verdict,
 };
-use thalweg_cluster::{AUTO_DEMOTE_KEY, Membership, Metadata};
+use thalweg_cluster::{AUTO_DEMOTE_KEY, Metadata};
+use thalweg_runtime::Send;
 
 use crate::machine::Shard;
 use crate::message::Message;
 use crate::peer_protocol::codec::PeerMessage;
 
-/// An election takes less, so a longer time without a controller is logged.
-const NO_CONTROLLER_MAX: Span = Span::seconds(2);
-
 /// A shard's part in finding slow nodes. Only shard 0 has other shards' reports, and decides.
 #[derive(Debug, Default)]
 pub struct SlowNodes {
     pub monitor: LatencyMonitor,
+    /// The bytes of all connections of this shard, since its start.
+    sent_bytes: u64,
+    received_bytes: u64,
     reported_at: Ticks,
     was_empty: bool,
     /// The last reports of the other shards.
     shards: BTreeMap<ShardId, LatencyReport>,
     detector: SlowNodeDetector,
-    /// The last controller that this node knew, until when, and whether its loss is logged.
-    controller_seen: Option<(NodeId, Ticks, bool)>,
     has_closed_producers: bool,
 }
 
 impl Shard {
+    #[inline]
+    pub(crate) fn count_received(&mut self, bytes: usize) {
+        if let Some(cluster) = &mut self.cluster {
+            cluster.slow_nodes.received_bytes += bytes as u64;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn count_sent(&mut self, sends: &[Send]) {
+        if let Some(cluster) = &mut self.cluster {
+            let pieces = sends.iter().flat_map(|it| &it.pieces);
+            cluster.slow_nodes.sent_bytes += pieces.map(|it| it.len() as u64).sum::<u64>();
+        }
+    }
+
     /// Takes a sample, and reports if that is due. Runs on each peer tick, which is `paused` late.
     pub(crate) fn sample_latencies(&mut self, paused: Span) {
         let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) else {
@@ -49,7 +64,12 @@ impl Shard {
             paused,
             write,
             stalled,
-            written_bytes: journal.written_bytes(),
+            totals: ByteTotals {
+                written: journal.written_bytes(),
+                read: journal.served_bytes(),
+                sent: cluster.slow_nodes.sent_bytes,
+                received: cluster.slow_nodes.received_bytes,
+            },
             is_sorting: journal.has_sort_job(),
         };
         let state = &mut cluster.slow_nodes;
@@ -108,7 +128,12 @@ impl Shard {
         let Some(metadata) = quorum.proposed() else {
             return;
         };
-        for command in (cluster.slow_nodes.detector).decide(metadata, may_demote, self.turn.now) {
+        let decisions = (cluster.slow_nodes.detector).decide(metadata, may_demote, self.turn.now);
+        for (NodeId(node), Verdict { cause, reason }) in decisions.new_verdicts {
+            let state = cause.map_or("not slow", |_| "slow");
+            thalweg_base::debug!("node {node} is {state}: {reason}");
+        }
+        for command in decisions.commands {
             quorum.propose_as_controller(&command);
         }
     }
@@ -132,38 +157,6 @@ impl Shard {
             self.clients.close_producers();
         }
     }
-
-    /// Logs when this node has lost the controller, and when it has another. Runs on shard 0.
-    pub(crate) fn log_controller(&mut self) {
-        let (Some(cluster), now) = (&mut self.cluster, self.turn.now.ticks) else {
-            return;
-        };
-        let seen = &mut cluster.slow_nodes.controller_seen;
-        match (self.metadata.quorum.leader, *seen) {
-            (Some(leader), before) => {
-                match before {
-                    Some((_, _, true)) => {
-                        thalweg_base::info!("there is a controller again: node {}", leader.0)
-                    }
-                    Some((last, ..)) if last != leader => thalweg_base::info!(
-                        "the controller has changed from node {} to node {}",
-                        last.0,
-                        leader.0
-                    ),
-                    _ => {}
-                }
-                *seen = Some((leader, now, false));
-            }
-            (None, Some((last, at, false))) if now.since(at) >= NO_CONTROLLER_MAX => {
-                *seen = Some((last, at, true));
-                thalweg_base::warn!(
-                    "there is no controller: until one is elected, the metadata cannot change and \
-                     no partition gets another leader"
-                );
-            }
-            (None, _) => {}
-        }
-    }
 }
 
 /// Logs a change of a node's condition, which has not yet been applied to `metadata`.
@@ -180,26 +173,10 @@ pub(crate) fn log_condition(metadata: &Metadata, node: NodeId, after: Condition)
         (None, Some(DemotedBy::Operator)) if before.slow.is_none() => {
             thalweg_base::info!("node {number} is demoted by an operator")
         }
-        (None, _) if before.slow.is_some() => thalweg_base::info!("node {number} is well again"),
+        // A promotion also clears the name, but notes no recovery.
+        (None, _) if before.slow.is_some() && after.recovered_at.is_some() => {
+            thalweg_base::info!("node {number} is well again")
+        }
         (None, _) => thalweg_base::info!("node {number} is no longer demoted"),
-    }
-}
-
-/// Logs the ISR shrinks of a change that no node's state explains, before it is applied.
-pub(crate) fn log_isr_shrinks(metadata: &Metadata, change: &Membership) {
-    let mut left = BTreeMap::<NodeId, u32>::new();
-    for after in change.sets.iter().filter(|_| change.node.is_none()) {
-        let before = metadata
-            .set(after.id)
-            .into_iter()
-            .flat_map(|it| &it.in_sync);
-        for node in before.filter(|it| !after.is_in_sync(**it)) {
-            *left.entry(*node).or_default() += metadata.set_load(after.id);
-        }
-    }
-    for (node, partitions) in left {
-        if partitions > 0 && metadata.is_live(node) && !metadata.is_demoted(node) {
-            thalweg_base::warn!(node = node.0, partitions, "a replica has left the ISR");
-        }
     }
 }
