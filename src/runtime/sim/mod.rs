@@ -28,6 +28,7 @@ mod slowness;
 mod step;
 mod store;
 mod tls;
+mod turn_limit;
 
 pub use corruption::Corruption;
 pub use directory::SimDirectory;
@@ -36,7 +37,7 @@ pub use faults::{DiskFaults, Plant, Tally};
 pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
-pub use slowness::{DiskSpeed, LinkLoss, Stalls};
+pub use slowness::{DiskSpeed, Interface, LinkLoss, Stalls};
 pub use store::{Bucket, SimStore, StoreFaults};
 pub use tls::SimulatedTls;
 pub use world::{BootFailure, Notice, SocketId, TurnTimes, World};

@@ -14,7 +14,7 @@ use tracing::debug_span;
 use super::earliest::Earliest;
 use super::network::Packet;
 use super::queue::EventQueue;
-use super::slowness::LinkLoss;
+use super::slowness::{Interface, LinkLoss};
 use super::world::{Notice, START, SocketId, World};
 use crate::event::DialRefusal;
 use crate::machine::Machine;
@@ -97,6 +97,8 @@ pub struct Net<M: Machine> {
     speeds: BTreeMap<(usize, usize), LinkSpeed>,
     /// The lossy links, by (sender, receiver).
     pub losses: BTreeMap<(usize, usize), LinkLoss>,
+    /// The machines whose interfaces are limited. A caller that acts as a client adds its bytes.
+    pub interfaces: BTreeMap<usize, Interface>,
     queue: EventQueue<NetEvent>,
     rng: Random,
     /// The longest that a packet takes from one world to another.
@@ -127,6 +129,7 @@ impl<M: Machine> Net<M> {
             cuts: BTreeSet::new(),
             speeds: BTreeMap::new(),
             losses: BTreeMap::new(),
+            interfaces: BTreeMap::new(),
             queue: EventQueue::new(),
             rng: Random::with_seed(seed).fork(7),
             delay_max: Span::micros(200),
@@ -374,7 +377,8 @@ impl<M: Machine> Net<M> {
         }
         let mut bytes = Bytes::from(self.world(from.0).take(from.1));
         let speed = self.speeds.get(&(from.0, to.0));
-        let is_limited = speed.is_some_and(|speed| speed.bytes_per_second.is_some());
+        let is_limited = speed.is_some_and(|speed| speed.bytes_per_second.is_some())
+            || !self.interfaces.is_empty();
         while !bytes.is_empty() {
             let max = if is_limited {
                 PACKET_BYTES_MAX
@@ -441,6 +445,13 @@ impl<M: Machine> Net<M> {
                 .now
                 .since(std::mem::replace(&mut flow.sent_at, self.now));
             time = time + loss.delay(bytes.len(), idle < Span::millis(20), &mut self.rng);
+        }
+        if let Packet::Bytes(bytes) = &packet {
+            let (count, now) = (bytes.len(), self.now);
+            let sent = (self.interfaces.get_mut(&from.0)).map_or(now, |it| it.send(count, now));
+            let receiver = self.interfaces.get_mut(&flow.to.0);
+            let received = receiver.map_or(now, |it| it.receive(count, now));
+            time = time + sent.max(received).since(now);
         }
         let last = flow.packets.back().map_or(time, |(last, _)| *last);
         let time = time.max(last);

@@ -35,6 +35,52 @@ pub struct LinkLoss {
     pub drops_full_segments: bool,
 }
 
+/// A machine's network interface, which all its connections share, also those of clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Interface {
+    bytes_per_second: u64,
+    /// The longest wait in the interface's queue. TCP keeps any further backlog in the sockets that
+    /// have caused it, so it does not delay a small packet of another connection.
+    queue: Span,
+    /// When all bytes so far have been sent, and when all have been received.
+    sent_at: Ticks,
+    received_at: Ticks,
+}
+
+impl Interface {
+    pub fn new(bytes_per_second: u64, queue: Span) -> Self {
+        Self {
+            bytes_per_second,
+            queue,
+            sent_at: Ticks(0),
+            received_at: Ticks(0),
+        }
+    }
+
+    /// Queues outgoing bytes, and returns when they have left.
+    pub fn send(&mut self, bytes: usize, now: Ticks) -> Ticks {
+        self.sent_at = self.sent_at.max(now) + self.transfer_time(bytes);
+        self.passed_at(self.sent_at, bytes, now)
+    }
+
+    /// Queues incoming bytes, and returns when they have arrived.
+    pub fn receive(&mut self, bytes: usize, now: Ticks) -> Ticks {
+        self.received_at = self.received_at.max(now) + self.transfer_time(bytes);
+        self.passed_at(self.received_at, bytes, now)
+    }
+
+    fn transfer_time(&self, bytes: usize) -> Span {
+        Span(bytes as u64 * Span::seconds(1).0 / self.bytes_per_second)
+    }
+
+    fn passed_at(&self, backlog_end: Ticks, bytes: usize, now: Ticks) -> Ticks {
+        match bytes <= SEGMENT_BYTES {
+            true => backlog_end.min(now + self.queue),
+            false => backlog_end,
+        }
+    }
+}
+
 impl Stalls {
     /// Returns the first time from `now` on that is not in a stall.
     pub(super) fn end(self, now: Ticks) -> Ticks {

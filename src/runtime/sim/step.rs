@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::faults::Plant;
 use super::network::{Link, Packet};
+use super::turn_limit::LimitedTurn;
 use super::world::{Due, ERRAND_DELAY_MAX, Notice, SocketId, World};
 use crate::event::{Actions, CloseReason, ConnectionId, Errand, Event};
 use crate::machine::Machine;
@@ -81,6 +82,7 @@ impl<M: Machine> World<M> {
         state.turn_is_due = false;
         let machine = state.machine.as_mut()?;
         let started = self.turn_times.map(|_| thread_time());
+        let _turn = LimitedTurn::begin();
         let mut events = 0;
         while let Some(event) = state.inbox.pop_front() {
             machine.handle(now, event, &mut self.actions);
