@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use simulator::broker::{batch_of, produce_of};
+use super::consumer::Consumer;
+use simulator::broker::{batch_of, create_topic_request, produce_of};
 use simulator::cluster::{ClientSocket, Cluster, Reply, SentRequest};
-use thalweg_base::{Span, Ticks};
-use thalweg_wire::messages::ProduceRequest;
+use thalweg_base::condition::Condition;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_wire::messages::{CreateTopicsRequest, ProduceRequest};
 
 pub const TOPIC: &str = "measured";
 const STEP: Span = Span::millis(1);
@@ -34,6 +36,7 @@ pub struct Producer {
 pub struct Load {
     pub cluster: Cluster,
     pub producers: Vec<Producer>,
+    pub consumers: Vec<Consumer>,
     /// A healthy node, from which the producers get their metadata.
     pub observer: usize,
     /// The nodes that were ever slow or demoted.
@@ -106,6 +109,9 @@ impl Producer {
                 None => cluster.send_request(leader, &request, 9),
             };
             let Some(sent) = sent else { return };
+            if let Some(interface) = cluster.net.interfaces.get_mut(&leader) {
+                interface.receive(self.bytes, now);
+            }
             self.connection = Some(sent.end);
             self.in_flight.push_back((record, sent));
             self.unsent.pop_front();
@@ -119,6 +125,17 @@ impl Producer {
             .for_each(|it| cluster.disconnect(it));
         (self.in_flight.drain(..).rev()).for_each(|it| self.unsent.push_front(it.0));
         self.retry_at = cluster.net.now() + RETRY_WAIT;
+    }
+
+    /// Returns the acknowledged records that a node's disk would lack after a power cut.
+    pub fn missing_on(&self, cluster: &mut Cluster, node: usize) -> Vec<Record> {
+        let stream = cluster.place(TOPIC, self.partition as u32).stream;
+        let values = cluster.values_on_disk(node, stream);
+        let labels = values.iter();
+        let labels = labels.filter_map(|it| it.split_inclusive(|it| *it == b':').next());
+        let labels = BTreeSet::from_iter(labels);
+        let acked = self.acked.keys().copied();
+        Vec::from_iter(acked.filter(|it| !labels.contains(&self.label(*it)[..])))
     }
 
     /// Returns the latencies of the records that were planned from `since` on, so far.
@@ -136,18 +153,22 @@ impl Producer {
 
 impl Load {
     /// Boots the nodes, and creates the topic with one partition for each, on three replicas.
-    pub fn start(mut cluster: Cluster, configs: &[(&str, &str)]) -> Self {
+    pub fn start(cluster: Cluster, configs: &[(&str, &str)]) -> Self {
+        let request = create_topic_request(TOPIC, cluster.nodes as i32, configs);
+        Self::start_with(cluster, &request)
+    }
+
+    pub fn start_with(mut cluster: Cluster, request: &CreateTopicsRequest) -> Self {
         // Latencies mean nothing with the small windows of other tests.
         thalweg_base::scale::scale_down(Some(false));
         (0..cluster.nodes).for_each(|node| cluster.boot(node));
         cluster.until_healthy();
-        let count = cluster.nodes as i32;
-        let request = simulator::broker::create_topic_request(TOPIC, count, configs);
-        assert_eq!(cluster.call(0, &request, 7).topics[0].error_code, 0);
+        assert_eq!(cluster.call(0, request, 7).topics[0].error_code, 0);
         cluster.until_healthy();
         Self {
             cluster,
             producers: Vec::new(),
+            consumers: Vec::new(),
             observer: 0,
             named: BTreeSet::new(),
         }
@@ -172,7 +193,24 @@ impl Load {
         self.cluster.leader(self.observer, TOPIC, partition as u32)
     }
 
+    pub fn replicas(&mut self, partition: i32) -> Vec<usize> {
+        let place = self.cluster.place(TOPIC, partition as u32);
+        let known = self.cluster.metadata(self.observer).expect("it runs");
+        let set = place.set.and_then(|it| known.set(it));
+        let nodes = &set.expect("it is replicated").nodes;
+        Vec::from_iter(nodes.iter().map(|it| usize::from(it.0)))
+    }
+
+    pub fn condition(&mut self, node: usize) -> Condition {
+        let known = self.cluster.metadata(self.observer).expect("it runs");
+        known.condition(NodeId(node as u16))
+    }
+
     fn step(&mut self) {
+        for consumer in &mut self.consumers {
+            let leader = (self.cluster).leader(self.observer, TOPIC, consumer.partition as u32);
+            consumer.step(&mut self.cluster, leader);
+        }
         for producer in &mut self.producers {
             let leader = (self.cluster).leader(self.observer, TOPIC, producer.partition as u32);
             producer.step(&mut self.cluster, leader);
@@ -225,21 +263,10 @@ impl Load {
         self.cluster.advance(Span::seconds(1));
         for producer in producers {
             assert!(!producer.acked.is_empty());
-            let set = self.cluster.set_of(TOPIC, producer.partition as u32);
-            let stream = self.cluster.place(TOPIC, producer.partition as u32).stream;
-            for node in set.nodes {
-                let values = self.cluster.values_on_disk(node.0.into(), stream);
-                let labels = values
-                    .iter()
-                    .filter_map(|it| it.split_inclusive(|it| *it == b':').next());
-                let labels = BTreeSet::from_iter(labels);
-                let is_lost = |it: &&Record| !labels.contains(&producer.label(**it)[..]);
-                let lost = producer.acked.keys().filter(is_lost).count();
-                assert_eq!(
-                    lost, 0,
-                    "{node:?} lacks records with acks={}",
-                    producer.acks
-                );
+            for node in self.replicas(producer.partition) {
+                let lost = producer.missing_on(&mut self.cluster, node).len();
+                let acks = producer.acks;
+                assert_eq!(lost, 0, "node {node} lacks records with acks={acks}");
             }
         }
     }

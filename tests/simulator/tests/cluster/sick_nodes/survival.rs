@@ -1,0 +1,113 @@
+//! A cluster with a slow node survives every single fault that it survives with demotion off, and
+//! `acks=all` never means one disk because of a demotion.
+//!
+//! A run that is harmed is repeated with demotion off, and must then be harmed in the same way.
+
+use super::load::Load;
+use super::run::{Run, check_seeds};
+use simulator::cluster::random::scenario::pick;
+use thalweg_base::{Span, Ticks};
+use thalweg_cluster::AUTO_DEMOTE_KEY;
+
+/// A slow node copies its backlog within this time, after which it serves.
+const OUTAGE_MAX: Span = Span::seconds(60);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    Stop,
+    /// The node's links fail, so that it stays in the ISR until a timeout.
+    Isolation,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Harm {
+    /// A partition takes no writes while the failed node is away.
+    is_offline: bool,
+    /// An acknowledged record is on one disk only.
+    has_single_copy: bool,
+}
+
+impl Load {
+    fn has_single_copy(&mut self) -> bool {
+        (0..self.producers.len()).any(|index| {
+            let replicas = self.replicas(self.producers[index].partition);
+            let (producer, cluster) = (&self.producers[index], &mut self.cluster);
+            let missing = replicas.iter().map(|it| producer.missing_on(cluster, *it));
+            let mut missing = missing.collect::<Vec<_>>().concat();
+            missing.sort_unstable();
+            (missing.chunk_by(Ticks::eq)).any(|lacking| lacking.len() + 1 >= replicas.len())
+        })
+    }
+
+    fn ack_counts(&self) -> Vec<usize> {
+        Vec::from_iter(self.producers.iter().map(|it| it.acked.len()))
+    }
+
+    /// Returns whether every producer gets an acknowledgement within `OUTAGE_MAX`.
+    fn do_writes_resume(&mut self) -> bool {
+        let (before, end) = (self.ack_counts(), self.now() + OUTAGE_MAX);
+        while self.now() < end {
+            self.run_for(Span::millis(100));
+            if std::iter::zip(&before, self.ack_counts()).all(|(before, now)| now > *before) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Harm {
+    let mut run = Run::draw_any(seed, &[(AUTO_DEMOTE_KEY, &demotes.to_string())]);
+    // A relaxed topic acknowledges what no disk has yet.
+    let is_flushed = !run.is_relaxed;
+    let (sick, sickness) = (run.pick_replica(), run.draw_sickness());
+    run.sicken(sick, sickness);
+    run.load.run_for(Span::seconds(8));
+    let mut has_single_copy = is_flushed && run.load.has_single_copy();
+
+    let failed = run.pick_second_replica(sick);
+    let fault = pick(
+        &mut run.random,
+        &[Fault::Crash, Fault::Stop, Fault::Isolation],
+    );
+    println!("node {failed}: {fault:?}");
+    let load = &mut run.load;
+    let mut others = (0..load.cluster.nodes).filter(|it| ![sick, failed].contains(it));
+    load.observer = others.next().unwrap_or(sick);
+    match fault {
+        Fault::Crash => load.cluster.kill(failed),
+        Fault::Stop => load.cluster.stop(failed),
+        Fault::Isolation => load.cluster.isolate(failed),
+    }
+    for _ in 0..3 {
+        load.run_for(Span::seconds(1));
+        has_single_copy |= is_flushed && load.has_single_copy();
+    }
+    if matches!(fault, Fault::Stop) {
+        load.until("it exits", Span::seconds(30), |it| {
+            !it.cluster.is_up(failed)
+        });
+    }
+
+    Harm {
+        is_offline: !load.do_writes_resume(),
+        has_single_copy,
+    }
+}
+
+#[test]
+fn a_demotion_makes_no_single_fault_worse() {
+    check_seeds(8, |seed| {
+        let with = fault_beside_a_sick_node(seed, true);
+        if with == Harm::default() {
+            return;
+        }
+
+        let without = fault_beside_a_sick_node(seed, false);
+
+        let is_worse = with.is_offline && !without.is_offline
+            || with.has_single_copy && !without.has_single_copy;
+        assert!(!is_worse, "with demotion: {with:?}; without: {without:?}");
+    });
+}
