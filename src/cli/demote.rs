@@ -32,6 +32,7 @@ pub struct Demotion {
 pub fn demote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> {
     let (node, started) = (options.node, Instant::now());
     let mut client = options.broker.connect(connector)?;
+    client.check_sees_all_topics("it is unknown what the node leads")?;
     balance::call(&mut client, BalanceRequest::Demote(NodeId(node)))?;
     let (led, transferable) = loop {
         let counts = Status::gather(&mut client)?.leaderships_of(NodeId(node).broker_id());

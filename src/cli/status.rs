@@ -19,7 +19,7 @@ pub use thalweg_client::admin::status::quorum;
 pub struct HealthFlags {
     /// Exit with 1 unless the cluster is healthy: all nodes are up, there is a controller, every
     /// partition has a leader and all replicas in sync, and no disk, damaged record or object store
-    /// makes reads or writes fail.
+    /// makes reads or writes fail. The user must be allowed to describe every topic.
     #[arg(long)]
     pub check: bool,
     /// Like --check, but wait up to this long for the cluster to become healthy, such as 90s or 10m
@@ -41,6 +41,7 @@ pub fn run(flags: &HealthFlags, broker: &Broker, connector: &Connector) -> Resul
     let attempt = || query().map(|it| it.most_critical_view(connector));
     let retry = Retry::within(flags.wait.unwrap_or_default());
     let result = retry.run(attempt, |result| match result {
+        Ok(status) if status.has_hidden_topics() => false,
         Ok(status) => (status.verdict().inspect_err(|it| explain_wait(&it.message))).is_err(),
         Err(failure) => is_worth_waiting(failure),
     });

@@ -270,7 +270,7 @@ impl Coordinator {
     pub fn write_failure(&self) -> Failure {
         let client = self.connector.connect(&self.servers);
         let status = client.and_then(|mut it| Status::gather(&mut it));
-        let cause = match status.map(|it| it.problems()) {
+        let cause = match status.map(|it| it.without_unknowns().problems()) {
             Ok(problems) if !problems.is_empty() => problems.join("; "),
             _ => "its disk may be full, or too few replicas in sync".to_owned(),
         };

@@ -50,6 +50,10 @@ pub const CLEANUP_HOLDS: i32 = 10_062;
 /// and the age that fits, as JSON. It is sent if that key is set and the request has the field.
 pub const DISK_RETENTION: i32 = 10_063;
 
+/// A Thalweg tagged field in a DescribeCluster response: one byte, which is 1 if the ACLs may hide
+/// topics from this client. It is sent only if the request has an empty such field.
+pub const HIDDEN_TOPICS: i32 = 10_069;
+
 /// An empty Thalweg tagged field in a DescribeCluster request: separate controllers are listed too.
 pub const WITH_CONTROLLERS: i32 = 10_050;
 

@@ -238,6 +238,39 @@ fn verify_of_all_topics_fails_for_a_user_from_whom_some_may_be_hidden() {
 
     secured.admin("acl grant --user bob --operation All --topic *");
     assert_eq!(verify("").code, Some(0));
+
+    secured.admin("acl grant --deny --user bob --operation All --topic eu.orders");
+    assert_fails(&verify(""), USAGE, "some topics may be hidden");
+}
+
+#[test]
+fn no_command_judges_the_cluster_for_a_user_from_whom_topics_may_be_hidden() {
+    let secured = start_with_bob("status-hidden");
+    let run = |args: &str| secured.run_as("bob", args, "");
+    let assert_all_fail = || {
+        for args in ["cluster status --check", "cluster status --wait 1h"] {
+            assert_fails(&run(args), FAILED, "some topics may be hidden");
+        }
+        for args in [
+            "cluster remove-node 1 --keep",
+            "cluster demote 1",
+            "cluster elect",
+        ] {
+            assert_fails(&run(args), USAGE, "some topics may be hidden");
+        }
+        let shown = run("cluster status");
+        assert_eq!(shown.code, Some(0));
+        assert!(format!("{shown:?}").contains("unknown whether a node may stop"));
+    };
+
+    secured.admin("acl grant --user bob --operation All --cluster");
+    assert_all_fail();
+
+    secured.admin("acl grant --user bob --operation All --topic *");
+    assert_eq!(run("cluster status --check").code, Some(0));
+
+    secured.admin("acl grant --deny --user bob --operation All --topic eu.orders");
+    assert_all_fail();
 }
 
 #[test]

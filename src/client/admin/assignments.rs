@@ -159,12 +159,14 @@ impl Admin {
 }
 
 impl Client {
-    /// Returns the assignments of all partitions. Fails if the reassignments cannot be listed.
+    /// Returns the assignments of all partitions. Fails if the reassignments or some topics cannot
+    /// be listed.
     pub fn assignments(&mut self) -> Result<Vec<Assignment>, Failure> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         let (_, listed) = self.call(&request)?;
         let message = listed.error_message.as_deref();
         self.check(listed.error_code, message, "the cluster")?;
+        self.check_sees_all_topics("it is unknown where their replicas are")?;
         Ok(Assignment::all(&listed, &self.metadata(None)?))
     }
 

@@ -140,6 +140,9 @@ pub fn find_offline(
     only_topic: Option<&str>,
     only_index: Option<i32>,
 ) -> Result<Vec<Offline>, Failure> {
+    if only_topic.is_none() {
+        client.check_sees_all_topics("only one that --topic names can be checked")?;
+    }
     let topics = only_topic.iter();
     let topics = topics.map(|name| TopicRequest::default().with_name(topic_name(name)));
     let mut request = DescribeTopicPartitionsRequest::default()

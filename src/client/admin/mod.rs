@@ -17,6 +17,7 @@ pub mod users;
 pub mod assignments;
 mod brokers;
 pub mod elections;
+mod hidden_topics;
 mod set_aside;
 pub mod status;
 pub mod verify;

@@ -1,7 +1,5 @@
 //! Slow and demoted nodes in the status.
 
-use std::fmt;
-
 use super::health::Finding;
 use super::{Node, Status};
 use thalweg_base::condition::{DemotedBy, SlowCause};
@@ -78,13 +76,6 @@ impl Status {
                 is_outage: false,
                 remedy: Some(remedy),
             })
-        })
-    }
-
-    pub(super) fn write_conditions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.condition_findings().try_for_each(|it| {
-            let sentence = it.message.replacen("node", "Node", 1);
-            writeln!(f, "{sentence}. {}", it.remedy.unwrap_or_default())
         })
     }
 }

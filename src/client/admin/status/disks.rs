@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::copies::TIMEOUT;
 use super::{Node, Status};
-use crate::{Client, Connector, Failure, NodeNumbers};
+use crate::{Client, Connector, NodeNumbers};
 use thalweg_base::ByteCount;
 use thalweg_base::roles::Role;
 use thalweg_base::table::Table;
@@ -20,25 +20,21 @@ pub(super) const FULL_REMEDY: &str = "A full disk takes no records and no offset
 
 /// Returns the report of the client's node, or `None` if it has none.
 pub(super) fn query(client: &mut Client) -> Option<DiskReport> {
-    try_query(client).ok()?
-}
-
-/// Like `query`, but fails if the node does not respond.
-pub(super) fn try_query(client: &mut Client) -> Result<Option<DiskReport>, Failure> {
     let request = DescribeLogDirsRequest::default()
         .with_topics(Some(Vec::new()))
         .with_unknown_tagged_field(DISK_USE, Bytes::new());
-    let response = match client.call(&request) {
-        Ok((_, response)) => response,
-        Err(failure) if failure.is_retriable() => return Err(failure),
-        // The broker does not offer the API.
-        Err(_) => return Ok(None),
-    };
-    let field = response.unknown_tagged_fields.get(&DISK_USE);
-    Ok(field.and_then(|json| serde_json::from_slice(json).ok()))
+    let (_, response) = client.call(&request).ok()?;
+    serde_json::from_slice(response.unknown_tagged_fields.get(&DISK_USE)?).ok()
 }
 
 impl Node {
+    /// Applies the report of a node whose health is being judged. Without one, its faults are
+    /// unknown. Every shard must answer, so this also shows a stalled core.
+    pub(super) fn apply_required_report(&mut self, report: Option<DiskReport>) {
+        self.is_unreachable |= report.is_none();
+        self.apply_disk_report(report);
+    }
+
     pub(super) fn apply_disk_report(&mut self, report: Option<DiskReport>) {
         if let Some(report) = report {
             self.disk_use = Some(report.used);

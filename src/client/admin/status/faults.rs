@@ -26,11 +26,7 @@ impl Status {
         if let Some(node) = self.nodes.get_mut(&self.reported_by)
             && self.numbers == NodeNumbers::OfThalweg
         {
-            match disks::try_query(client) {
-                Ok(report) => node.apply_disk_report(report),
-                // Every shard must answer, so this also shows a stalled core.
-                Err(_) => node.is_unreachable = true,
-            }
+            node.apply_required_report(disks::query(client));
         }
     }
 
@@ -41,14 +37,12 @@ impl Status {
             .running_brokers()
             .filter(|it| it.id != self.reported_by);
         let others = Vec::from_iter(others.map(|it| (it.address.clone(), it.id)));
-        let query = |mut client| disks::try_query(&mut client).ok();
+        let query = |mut client| disks::query(&mut client);
         let mut reports = (client.connector()).query_each(others.clone(), TIMEOUT, query);
         for (_, id) in others {
             let report = reports.extract_if(.., |it| it.0 == id).next();
-            match (self.nodes.get_mut(&id), report) {
-                (Some(node), Some((_, report))) => node.apply_disk_report(report),
-                (Some(node), None) => node.is_unreachable = true,
-                (None, _) => {}
+            if let Some(node) = self.nodes.get_mut(&id) {
+                node.apply_required_report(report.map(|(_, report)| report));
             }
         }
     }
@@ -108,6 +102,16 @@ mod tests {
         assert!(text.contains("\nNode 2 is slow. Fix it.\n"), "{text}");
         assert_eq!(json["nodes"][1]["faults"][0]["remedy"], "Fix it.");
         assert_eq!(json["nodes"][1]["has_store_fault"], false);
+    }
+
+    #[test]
+    fn a_node_that_does_not_report_its_faults_fails_the_check() {
+        let mut status = status_with(Fault::new("any", "is slow", ""));
+        status.nodes.remove(&2000);
+
+        (status.nodes.values_mut()).for_each(|it| it.apply_required_report(None));
+
+        assert_eq!(status.problems(), ["node 1 does not answer clients"]);
     }
 
     #[test]

@@ -13,6 +13,15 @@ pub(super) struct Finding {
     pub remedy: Option<String>,
 }
 
+/// Writes the message as a sentence, and the remedy.
+impl std::fmt::Display for Finding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (first, rest) = self.message.split_at(1);
+        let remedy = self.remedy.as_deref().unwrap_or_default();
+        write!(f, "{}{rest}. {remedy}", first.to_uppercase())
+    }
+}
+
 impl Status {
     /// Confirms a healthy status with every other node, and returns the first view that has a
     /// problem. A single node may not know of a restart yet, and a node registers shortly before it
@@ -28,10 +37,7 @@ impl Status {
             match client.and_then(|mut it| Ok((Self::gather(&mut it)?, it))) {
                 Ok((other, _)) if !other.is_replication_healthy() => return other,
                 Ok((_, mut client)) if self.numbers == NodeNumbers::OfThalweg => {
-                    match disks::try_query(&mut client) {
-                        Ok(report) => node.apply_disk_report(report),
-                        Err(_) => node.is_unreachable = true,
-                    }
+                    node.apply_required_report(disks::query(&mut client));
                 }
                 Ok(_) => {}
                 Err(_) => node.is_unreachable = true,
@@ -56,7 +62,7 @@ impl Status {
 
     /// Returns the faults, with what the operator can do. A move is not one.
     pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(self.unknown_findings());
         if self.has_no_controller {
             let remedy = || match self.nodes.values().all(|it| it.is_up) {
                 true => Some("Check the voters' disks, and the links between them.".to_owned()),

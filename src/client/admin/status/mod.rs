@@ -2,6 +2,7 @@
 //! which nodes are safe to stop.
 
 mod conditions;
+mod controller;
 mod copies;
 mod disk_retention;
 mod disks;
@@ -15,7 +16,9 @@ mod racks;
 mod remedies;
 mod replacement;
 mod report;
+mod stopping;
 mod unhealthy;
+mod unknowns;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +27,7 @@ use serde_json::json;
 
 use thalweg_base::NodeId;
 use thalweg_base::condition::Condition;
-use thalweg_base::roles::{Role, STEADY};
+use thalweg_base::roles::Role;
 use thalweg_base::table::Table;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{
@@ -219,6 +222,10 @@ pub struct Status {
     has_no_controller: bool,
     /// Whether metadata changes have long waited for their commit.
     is_stalled: bool,
+    /// Whether the queried broker offers DescribeQuorum, but has not answered it.
+    is_quorum_unknown: bool,
+    /// Whether the ACLs may hide topics from the user, whose partitions are then not counted.
+    has_hidden_topics: bool,
     /// The broker that was queried.
     reported_by: i32,
     partitions: usize,
@@ -237,8 +244,6 @@ impl Status {
     /// Queries one broker for its view of the cluster.
     pub fn gather(client: &mut Client) -> Result<Self, Failure> {
         let cluster = client.describe_cluster(&[WITH_CONTROLLERS])?;
-        // A user who may not list them may see no topics either, and every cluster would look
-        // healthy.
         let mut listed = assignments::list(client)?;
         let reply = client.metadata_of_nodes()?;
         let minimums = minimums(client, &reply.topics)?;
@@ -278,8 +283,13 @@ impl Status {
         }
         status.is_stalled = (cluster.unknown_tagged_fields).contains_key(&METADATA_STALLED);
         status.reported_by = cluster.controller_id.0;
-        if let Some(quorum) = quorum(client) {
-            status.apply_quorum(&quorum);
+        status.has_hidden_topics = client.may_miss_topics()?;
+        match quorum(client) {
+            Some(quorum) => status.apply_quorum(&quorum),
+            // A broker with ZooKeeper has no quorum.
+            None => {
+                status.is_quorum_unknown = client.version_for::<DescribeQuorumRequest>().is_ok()
+            }
         }
         status.query_replacements(client);
         status.find_full_disks(client.connector());
@@ -370,6 +380,7 @@ impl Status {
             "partitions_by_trouble": self.named.to_json(),
             "moves": self.moves.to_json(),
             "has_lost_majority": self.has_lost_majority(),
+            "has_hidden_topics": self.has_hidden_topics,
             "may_stop": self.may_stop(),
             "is_replication_healthy": self.is_replication_healthy(),
             "problems": self.problems(),
@@ -387,123 +398,6 @@ impl Status {
             };
             self.nodes.entry(node.id).or_insert(node);
         }
-    }
-
-    fn apply_quorum(&mut self, quorum: &Quorum) {
-        self.metadata_leader = Some(quorum.leader_id.0).filter(|id| *id >= 0);
-        self.has_no_controller = self.metadata_leader.is_none();
-        let voters = quorum.current_voters.iter();
-        self.voters = voters.map(|voter| voter.replica_id.0).collect();
-        for state in quorum.current_voters.iter().chain(&quorum.observers) {
-            let node = self.nodes.get_mut(&state.replica_id.0);
-            if let Some(node) = node.filter(|node| !node.is_up) {
-                node.missing_since = Some(state.last_fetch_timestamp).filter(|at| *at > 0);
-            }
-        }
-    }
-
-    /// Returns true if the queried broker has no controller and cannot reach a majority of voters.
-    fn has_lost_majority(&self) -> bool {
-        let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
-        let up = self.voters.iter().filter(is_up).count();
-        self.has_no_controller && !self.voters.is_empty() && up * 2 <= self.voters.len()
-    }
-
-    /// Describes which other nodes the queried broker can reach.
-    fn links(&self) -> String {
-        let others = self.nodes.values().filter(|it| it.id != self.reported_by);
-        let up = others.filter(|node| node.is_up);
-        let up = self.numbers.join(up.map(|node| node.id), " and ");
-        if up.is_empty() {
-            "reaches no other node".to_owned()
-        } else {
-            format!("reaches only {up}")
-        }
-    }
-
-    /// Returns the nodes of which any one can stop without loss of availability.
-    fn may_stop(&self) -> Vec<i32> {
-        if self.has_no_controller || self.is_stalled {
-            return Vec::new();
-        }
-        let voters = if self.voters.is_empty() {
-            self.nodes.keys().copied().collect()
-        } else {
-            self.voters.clone()
-        };
-        // The offline shard may be the one that stores the metadata.
-        let can_commit = |id: &&i32| {
-            let node = self.nodes.get(id);
-            node.is_some_and(|node| node.is_up && !node.is_storage_offline)
-        };
-        let is_majority = |without: i32| {
-            let rest = voters.iter().filter(can_commit);
-            rest.filter(|voter| **voter != without).count() * 2 > voters.len()
-        };
-        let free = self.nodes.values();
-        let free = free.filter(|node| node.is_up && node.needed_by == 0);
-        let free = free.filter(|node| is_majority(node.id));
-        free.map(|node| node.id).collect()
-    }
-
-    /// Writes which node is the controller, or why there is none.
-    fn write_quorum(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if let Some(leader) = self.metadata_leader {
-            writeln!(f, "Node {} is the controller.", self.numbers.of(leader))?;
-        }
-        if let [only] = self.voters[..]
-            && self
-                .nodes
-                .values()
-                .any(|it| it.is_observer && it.role != Role::Broker)
-        {
-            writeln!(
-                f,
-                "Only node {} votes on the metadata, so it must stay. Other nodes become voters \
-                 two at a time, once both have been up for {} s.",
-                self.numbers.of(only),
-                STEADY.0 / 1_000_000_000
-            )?;
-        }
-        if let [one, other] = self.voters[..] {
-            writeln!(
-                f,
-                "Only nodes {} vote on the metadata, so both must stay, and keep their disks. Add \
-                 a node, or take one vote with 'kafka-metadata-quorum.sh remove-controller'.",
-                self.numbers.join([one.min(other), one.max(other)], " and ")
-            )?;
-        }
-        if self.has_no_controller {
-            writeln!(
-                f,
-                "There is no controller: until a majority of nodes is up, nothing can be created \
-                 or changed, and no partition gets another leader."
-            )?;
-        }
-        if self.is_stalled && !self.has_no_controller {
-            writeln!(
-                f,
-                "Metadata changes are not committed: the disks of too many voters hang or are full."
-            )?;
-        }
-        if self.has_lost_majority() {
-            writeln!(
-                f,
-                "Node {}, which reports this, has lost the majority: it {}. It accepts records \
-                 only for its unreplicated partitions, and its view may be stale.",
-                self.numbers.of(self.reported_by),
-                self.links()
-            )?;
-        } else if self.has_no_controller && self.nodes.values().any(|node| !node.is_up) {
-            writeln!(
-                f,
-                "Node {}, which reports this, {}: the others may have a controller, and this \
-                 view may be stale.",
-                self.numbers.of(self.reported_by),
-                self.links()
-            )?;
-        }
-        Ok(())
     }
 }
 
@@ -539,6 +433,7 @@ impl std::fmt::Display for Status {
         self.write_quorum(f)?;
         let (partitions, lacking, below) = (self.partitions, self.degraded(), self.under_min_isr);
         match (lacking, below) {
+            (0, 0) if self.has_hidden_topics => {}
             (0, 0) if partitions == 0 => writeln!(f, "There are no partitions yet.")?,
             (0, 0) if self.copying > 0 => writeln!(
                 f,
@@ -555,18 +450,15 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}{}", self.named, self.moves)?;
         }
-        self.write_conditions(f)?;
+        for finding in self.unknown_findings().chain(self.condition_findings()) {
+            writeln!(f, "{finding}")?;
+        }
         self.write_faults(f)?;
         self.write_replacements(f)?;
         self.write_copies(f)?;
         self.write_holds(f)?;
         self.write_remedies(f)?;
-        let may_stop = self.numbers.join(self.may_stop(), ", ");
-        if may_stop.is_empty() {
-            write!(f, "No node can stop without a loss of service.")
-        } else {
-            write!(f, "Any one of these may stop now: {may_stop}.")
-        }
+        write!(f, "{}", self.stop_sentence())
     }
 }
 

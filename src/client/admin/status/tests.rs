@@ -1,7 +1,7 @@
 use super::*;
 use thalweg_wire::messages::describe_quorum_response::ReplicaState;
 
-fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
+pub(super) fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
     let broker = |id: i32| {
         DescribeClusterBroker::default()
             .with_broker_id(id.into())
@@ -10,7 +10,11 @@ fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
     [1, 2, 3].map(broker).to_vec()
 }
 
-fn partition(leader: i32, replicas: &[i32], in_sync: &[i32]) -> MetadataResponsePartition {
+pub(super) fn partition(
+    leader: i32,
+    replicas: &[i32],
+    in_sync: &[i32],
+) -> MetadataResponsePartition {
     let ids = |ids: &[i32]| ids.iter().map(|id| (*id).into()).collect();
     MetadataResponsePartition::default()
         .with_leader_id(leader.into())

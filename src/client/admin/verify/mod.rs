@@ -40,7 +40,7 @@ impl<'a> Verification<'a> {
     pub fn prepare(admin: &'a Admin, topics: &[String], rate: u64) -> Result<Self, Failure> {
         let mut client = admin.connect()?;
         if topics.is_empty() {
-            check_sees_all_topics(&mut client)?;
+            client.check_sees_all_topics("only those that --topic names can be verified")?;
         }
         let metadata = describe(&mut client, topics)?;
         Ok(Self {
@@ -141,21 +141,6 @@ impl<'a> Verification<'a> {
         }
         Ok(policies.iter().any(|policy| policy.contains("compact")))
     }
-}
-
-/// Fails unless an ACL allows Describe on all topics, because Metadata omits the others without an
-/// error. No topic can have the name `*`, so only such an ACL matches it.
-fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
-    let topics = client.metadata(Some("*"))?.topics;
-    let denied = ErrorCode::TopicAuthorizationFailed.code();
-    if topics.iter().all(|topic| topic.error_code != denied) {
-        return Ok(());
-    }
-    Err(Failure::usage(format!(
-        "some topics may be hidden; name the topics with --topic, or get ACLs for the topic '*': \
-         {}",
-        client.connector().missing_acl()
-    )))
 }
 
 /// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.

@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::api::authorize::Visibility;
 use crate::api::fields::all_operations;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_access::acl::ResourceType;
 use thalweg_base::NodeId;
+use thalweg_cluster::Metadata;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{BROKER_ONLY, CLEANUP_HOLDS, CONTROLLER_ONLY, WITH_CONTROLLERS};
 use thalweg_wire::codes::{
-    CONDITION, CORDONED, DISK_FULL, DISK_RETENTION, METADATA_STALLED, SHARD_COUNT,
+    CONDITION, CORDONED, DISK_FULL, DISK_RETENTION, HIDDEN_TOPICS, METADATA_STALLED, SHARD_COUNT,
 };
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
@@ -44,8 +46,20 @@ impl Shard {
             let field = self.describe_disk_retention();
             (response.unknown_tagged_fields).extend(field.map(|it| (DISK_RETENTION, it)));
         }
+        if request.unknown_tagged_fields.contains_key(&HIDDEN_TOPICS) {
+            let may_hide = may_hide_topics(self.view().visibility(context.connection));
+            (response.unknown_tagged_fields).insert(HIDDEN_TOPICS, vec![may_hide.into()].into());
+        }
         self.respond(context, &response);
     }
+}
+
+/// Returns false only if Describe is allowed on all topics, and denied for none that exists. So a
+/// client without an ACL for all topics learns nothing about the topics of others.
+fn may_hide_topics(visible: Visibility<'_>) -> bool {
+    let topics = visible.metadata.image().into_iter();
+    let mut topics = topics.flat_map(Metadata::topics);
+    !visible.describes_topic("*") || topics.any(|it| !visible.describes_topic(&it.name))
 }
 
 fn describe_nodes(
