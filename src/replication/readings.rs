@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::leader::{Phase, Sending};
-use super::replicator::Replicator;
+use super::replicator::{Replicator, Role};
 use thalweg_base::limits::RELAXED_LINGER;
 use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
 use thalweg_cluster::slow_nodes::AckSample;
+use thalweg_journal::Sequence;
 
 /// The delay of an acknowledgement stands for the follower's for this long after its arrival.
 const LAST_ACK_MAX: Span = Span::millis(250);
@@ -82,6 +83,27 @@ impl Replicator {
         samples
     }
 
+    /// Returns the write group up to which each follower has flushed all sets that this shard
+    /// leads, or `None` while it catches up on one. The replicas that a move adds are left out.
+    pub fn flushed_by_followers(&self) -> BTreeMap<NodeId, Option<Sequence>> {
+        let mut followers = BTreeMap::new();
+        for id in &self.active {
+            let Some(Role::Leads(state)) = self.roles.get(id) else {
+                continue;
+            };
+            let nodes = state.set.former().into_iter();
+            for node in nodes.filter(|it| state.has_partitions && *it != self.local_node) {
+                let link = self.links.get(&state.set.replica(node));
+                let flushed = link
+                    .filter(|it| it.is_up)
+                    .and_then(|it| it.sending.flushed(*id));
+                let lowest = followers.entry(node).or_insert(flushed);
+                *lowest = flushed.min(*lowest);
+            }
+        }
+        followers
+    }
+
     /// Appends the leader change count, and the lag metrics of each connected follower.
     pub fn readings(&self, now: Ticks, out: &mut Vec<Reading>) {
         out.push(Reading::whole(&LEADER_CHANGES, self.leader_changes));
@@ -108,7 +130,7 @@ impl Replicator {
 mod tests {
     use super::*;
     use thalweg_cluster::SetId;
-    use thalweg_journal::{Sequence, StreamId};
+    use thalweg_journal::StreamId;
     use thalweg_log::Offset;
 
     #[test]

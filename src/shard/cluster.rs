@@ -385,6 +385,8 @@ impl Shard {
         cluster.early_clients.tick(now);
         self.replicas.expire_requests(now, &mut self.turn.outbox);
         cluster.replicator.tick(self.turn.now);
+        let flushed = cluster.replicator.flushed_by_followers();
+        (self.replicas.follower_lag).tick(&flushed, self.replicas.journal.sealed(), now);
         if let Some(metadata) = metadata {
             let storage = &mut self.replicas.storage();
             (cluster.replicator).start_topic_moves(metadata, storage.journal);

@@ -3,6 +3,8 @@
 //! A DescribeLogDirs request with the empty tagged field `DISK_USE` gets a `DiskReport` in that
 //! field, as JSON. Earlier releases ignore the field.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use thalweg_base::ByteCount;
@@ -26,6 +28,41 @@ pub struct DiskReport {
     pub is_full: bool,
     /// The node's other faults.
     pub faults: Vec<Fault>,
+    /// `None` from release 0.6.0.
+    pub follower_lags: Option<FollowerLags>,
+}
+
+/// How far the followers of a node's partitions are behind, by broker id.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowerLags(pub BTreeMap<i32, FollowerLag>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowerLag {
+    /// A lower bound on the age of the oldest write that the follower has not confirmed.
+    pub ms: u64,
+    /// Whether it is not sent the new records of some partition yet. It may then lack much more
+    /// than `ms` says, because a new leader counts from its election.
+    pub is_catching_up: bool,
+}
+
+impl FollowerLags {
+    /// Keeps the worse lag of each follower.
+    pub fn merge(&mut self, other: &Self) {
+        for (broker, lag) in &other.0 {
+            let known = self.0.entry(*broker).or_default();
+            *known = known.worse(*lag);
+        }
+    }
+}
+
+impl FollowerLag {
+    #[must_use]
+    pub fn worse(self, other: Self) -> Self {
+        Self {
+            ms: self.ms.max(other.ms),
+            is_catching_up: self.is_catching_up || other.is_catching_up,
+        }
+    }
 }
 
 /// A reason why reads or writes fail on a node.

@@ -43,6 +43,8 @@ STALLED = 'thalweg_group_status{group="g",status="stalled"}'
 HELD = 'thalweg_cleanup_held{reason="%s"}'
 SLOW = 'thalweg_node_slow_%s{node="2000"}'
 CAUSES = ("disk", "process", "network")
+FOLLOWER_LAG = 'thalweg_follower_lag_seconds{node="2000"}'
+DEMOTED = 'thalweg_node_demoted{node="%s"}'
 DISK_AGE = "thalweg_retention_disk_age_seconds"
 #: Each node's series. Where an alert has a limit, they are close to it.
 HEALTHY: dict[str, float | Rate] = {
@@ -73,6 +75,8 @@ HEALTHY: dict[str, float | Rate] = {
     "thalweg_under_min_isr_partitions": 0,
     "thalweg_under_replicated_partitions": 0,
     **{SLOW % cause: 0 for cause in CAUSES},
+    FOLLOWER_LAG: 29,
+    DEMOTED % 2000: 0,
     "thalweg_damaged_ranges": 0,
     "thalweg_gap_ranges": 0,
     "thalweg_set_aside_copies": 0,
@@ -84,6 +88,7 @@ HEALTHY: dict[str, float | Rate] = {
 FAULTS: list[tuple[str, Fault]] = [
     ("NodeDown", Fault(1, {"up": 0})),
     *(("NodeSlow", Fault(1, {SLOW % cause: 1})) for cause in CAUSES),
+    ("DemotedNodeBehind", Fault(1, {DEMOTED % 2000: 1, FOLLOWER_LAG: 31})),
     ("JournalFailed", Fault(0, {"thalweg_journal_failed": 1})),
     ("DamagedReads", Fault(0, {"thalweg_journal_damaged_reads_total": 4})),
     ("DiskSpaceLow", Fault(1, {"thalweg_disk_free_bytes": 49})),
@@ -115,13 +120,15 @@ FAULTS: list[tuple[str, Fault]] = [
     ("CertificateReloadFailed", Fault(1, {"thalweg_certificate_reload_failed": 1})),
     ("LoginsFailing", Fault(5, {"thalweg_failed_logins_total": Rate(20)})),
 ]
-#: Changes that no alert may report: a failover, a restart that resets counters, and moves that
-#: wait for a transaction.
+#: Changes that no alert may report: a failover, a restart that resets counters, moves that wait
+#: for a transaction, a demoted node that keeps up, and the catch-up of another node.
 HARMLESS: list[dict[str, float | Rate]] = [
     {},
     {"thalweg_leader_changes_total": 30},
     {"thalweg_journal_damaged_reads_total": 0, "thalweg_leader_changes_total": 0},
     {HELD % "remote_moves_wait": 1},
+    {DEMOTED % 2000: 1},
+    {DEMOTED % 3000: 1, FOLLOWER_LAG: 600},
 ]
 
 

@@ -186,6 +186,17 @@ groups:
         annotations:
           summary: "Broker {{ $labels.node }} is slow, probably because of its {{ $labels.cause }}."
           description: "`thalweg cluster status` shows if it is demoted, and what to check."
+      - alert: ThalwegDemotedNodeBehind
+        expr: >-
+          max by (job, node) (thalweg_follower_lag_seconds) > 30
+          and on (job, node) max by (job, node) (thalweg_node_demoted) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Demoted broker {{ $labels.node }} is {{ $value | humanizeDuration }} behind."
+          description: >-
+            If another node fails, writes stop until this one has caught up. Repair or replace it,
+            or lower the load.
       - alert: ThalwegPartitionsUnderReplicated
         expr: sum by (job) (thalweg_under_replicated_partitions) > 0
         for: 10m

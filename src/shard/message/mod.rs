@@ -493,6 +493,7 @@ pub enum QueryResult {
         used: thalweg_wire::disk_use::DiskUse,
         is_full: bool,
         faults: Box<ShardFaults>,
+        follower_lags: Box<thalweg_wire::disk_use::FollowerLags>,
     },
 }
 

@@ -36,6 +36,11 @@ static PEER_UP: Metric = Metric::gauge(
     "1: this shard has a link to the one of its number on the other node.",
 )
 .by(&["node"]);
+static FOLLOWER_LAG: Metric = Metric::gauge(
+    "thalweg_follower_lag_seconds",
+    "Age of the oldest write that the follower has not confirmed, whether it was sent or not.",
+)
+.by(&["node"]);
 static CONTROLLER: Metric = Metric::gauge(
     "thalweg_active_controller",
     "1: this node is the active controller. Without one, the metadata cannot change.",
@@ -176,6 +181,9 @@ impl Shard {
         ));
         let copies = self.replicas.partitions.set_aside_count() as u64;
         out.push(Reading::whole(&SET_ASIDE, copies));
+        for (node, lag) in self.replicas.follower_lag.lags() {
+            out.push(FOLLOWER_LAG.seconds(node.broker_id().to_string(), lag));
+        }
         cluster.replicator.readings(self.turn.now.ticks, out);
         cluster.repairer.readings(&self.replicas.partitions, out);
     }

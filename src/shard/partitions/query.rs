@@ -146,6 +146,7 @@ impl ReplicaManager {
                 used: disk_use_of(&self.journal),
                 is_full: self.journal.is_full(),
                 faults: Box::new(self.faults(query, now.ticks)),
+                follower_lags: Box::new(self.follower_lag.report()),
             }),
             PartitionQuery::DeleteSetAside => {
                 let token = Some(self.acks.next_token());

@@ -48,6 +48,7 @@ pub(super) fn response(metadata: Option<&Metadata>, call: QueryCall) -> Describe
             used,
             is_full,
             faults,
+            follower_lags,
         }) = part.into_outcome()
         else {
             let code = ErrorCode::KafkaStorageError.code();
@@ -55,6 +56,7 @@ pub(super) fn response(metadata: Option<&Metadata>, call: QueryCall) -> Describe
         };
         report.used = report.used.plus(used);
         report.is_full |= is_full;
+        (report.follower_lags.get_or_insert_default()).merge(&follower_lags);
         report.faults.extend(faults.faults);
         damaged.extend(faults.damaged.into_iter().map(|it| (it.stream, it)));
     }

@@ -2,9 +2,12 @@
 
 use super::Cluster;
 use simulator::broker::{batch_of, create_topic_request, name, produce_of, text};
-use thalweg_base::{Reading, ReadingValue, ShardId, Span};
+use thalweg_base::{NodeId, Reading, ReadingValue, ShardId, Span};
+use thalweg_cluster::balance::BalanceRequest;
 use thalweg_runtime::Machine;
 use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::codes::DISK_USE;
+use thalweg_wire::disk_use::{DiskReport, FollowerLag};
 use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use thalweg_wire::messages::{
     DescribeLogDirsRequest, DescribeQuorumRequest, InitProducerIdRequest, ListGroupsRequest,
@@ -218,6 +221,37 @@ fn a_leader_reports_the_lag_of_a_slow_follower_in_bytes_and_seconds() {
     let expected = Span::millis(400)..Span::millis(510);
     assert!(expected.contains(&Span(time)), "{time}");
     assert_eq!(lag(&mut cluster, Some("1000")), [0, 0]);
+}
+
+#[test]
+fn the_lag_of_a_demoted_node_includes_what_was_not_sent_and_ends_with_its_catch_up() {
+    let mut cluster = Cluster::formed(77);
+    let topic = cluster.topic_led_by(0);
+    cluster.balance(0, BalanceRequest::Demote(NodeId(2)));
+    let lags = |cluster: &mut Cluster| {
+        let request = DescribeLogDirsRequest::default();
+        let request = request.with_unknown_tagged_field(DISK_USE, Default::default());
+        let json = &cluster.call(0, &request, 4).unknown_tagged_fields[&DISK_USE];
+        let report: DiskReport = serde_json::from_slice(json).expect("a report");
+        report.follower_lags.expect("it has them").0
+    };
+    cluster.advance(Span::seconds(3));
+    assert_eq!(lags(&mut cluster)[&2000], FollowerLag::default());
+
+    cluster.kill(2);
+    cluster.until_fenced(2);
+    (0..20).for_each(|_| write(&mut cluster, &topic, 0, 3_000));
+    cluster.advance(Span::seconds(10));
+
+    let behind = lags(&mut cluster);
+    let metric = peer_metric(&mut cluster, "thalweg_follower_lag_seconds", THIRD)[0];
+    assert!(behind[&2000].ms >= 9_500 && behind[&2000].is_catching_up);
+    assert!(Span(metric) >= Span::millis(9_500), "{metric}");
+    assert_eq!(behind[&1000], FollowerLag::default());
+    cluster.boot(2);
+    cluster.until("it has caught up", |it| {
+        lags(it)[&2000] == FollowerLag::default()
+    });
 }
 
 #[test]
