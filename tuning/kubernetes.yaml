@@ -245,12 +245,14 @@ data:
     # Prints the state of the cluster as one word:
     #
     #   healthy        `cluster status --check` passes
-    #   refused        the broker does not accept the login or the TLS settings of this script
+    #   refused        the broker refuses this script's login or TLS settings, or hides topics
     #   outage         this broker does not answer, or there is no controller
     #   full           a disk is full, all nodes are up, and the others are in sync or writes fail
     #   own-replicas   only this node is degraded, for example because it is catching up
     #   own-store      all replicas are in sync, but this node alone cannot use the object store
     #   faults         all replicas are in sync, but the store, damage or a limit makes requests fail
+    #   slow-nodes     a node is slow or demoted, and the replicas are in sync apart from that
+    #   demoted-lags   the same, but this node is needed until a demoted node has caught up
     #   other-nodes    only other nodes are degraded
     #   unsettled      anything else, such as a node that has failed and is not fenced yet
     state() {
@@ -270,7 +272,9 @@ data:
                     is_full = value["is_disk_full", n] == "true"
                     is_down = value["is_there", n] != "true" || value["is_empty", n] == "true"
                     is_down = is_down || (value["has_disk_trouble", n] == "true" && !is_full)
-                    is_behind = value["in_sync", n] != value["replicas", n]
+                    expected = value["replicas", n] - value["kept_out_of_isr", n]
+                    is_behind = value["in_sync", n] != expected
+                    if (value["id", n] == own) is_needed = value["waits_for_demoted", n] == "true"
                     down += is_down
                     full += is_full
                     behind += is_behind && !is_full
@@ -279,23 +283,26 @@ data:
                     if (value["id", n] == own) is_degraded = 1
                     else others++
                 }
+                is_in_sync = value["is_replication_healthy", 1] == "true"
+                is_settled = is_in_sync || value["is_healthy_apart_from_slow_nodes", 1] == "true"
+                is_alone = without_store[1] && !without_store[0] && count["is_there"] > 1
                 if (!count["metadata_leader"]) print "outage"
-                else if (value["is_replication_healthy", 1] == "true") {
-                    is_alone = without_store[1] && !without_store[0] && count["is_there"] > 1
-                    print (is_alone ? "own-store" : "faults")
-                }
+                else if (value["has_hidden_topics", 1] == "true") print "refused"
+                else if (is_settled && is_alone) print (is_needed ? "unsettled" : "own-store")
+                else if (is_in_sync) print "faults"
+                else if (is_settled) print (is_needed ? "demoted-lags" : "slow-nodes")
                 else if (full && !down && (!behind || value["below_minimum", 1] > 0)) print "full"
-                else if (is_degraded && !others) print "own-replicas"
+                else if (is_degraded && !others && !is_needed) print "own-replicas"
                 else if (others && !is_degraded) print "other-nodes"
                 else print "unsettled"
             }'
     }
 
-    # A full disk or a fault does not hold back an update, which may bring the remedy. But an update
-    # that breaks the settings of the object store stops at the first pod.
+    # A full disk, a fault or a slow node does not hold back an update, which may bring the remedy.
+    # But an update that breaks the settings of the object store stops at the first pod.
     started() {
         case $(state) in
-            healthy | other-nodes | full | faults) return 0 ;;
+            healthy | other-nodes | full | faults | slow-nodes | demoted-lags) return 0 ;;
         esac
         # For the pod's events.
         thalweg cluster status --check >/dev/null
@@ -316,7 +323,7 @@ data:
         until is_in_maintenance; do
             current=$(state)
             case $current in
-                healthy | full | faults | own-replicas | own-store) break ;;
+                healthy | full | faults | slow-nodes | own-replicas | own-store) break ;;
             esac
             if is_service_deleted; then current=uninstalled; fi
             if [ "$current" != "$previous" ]; then

@@ -66,7 +66,8 @@ pub fn promote(options: &Demotion, connector: &Connector) -> Result<u8, Failure>
     balance::call(&mut client, BalanceRequest::Promote(node))?;
     match Status::gather(&mut client)?.slow_cause_of(node.broker_id()) {
         None => print_line(format_args!(
-            "Node {} is not demoted now: it may be in the ISRs, and lead.",
+            "Node {} is not demoted now: it may be in the ISRs, and lead. If it is still slow, the \
+             controller names it again after 10 s.",
             node.0
         )),
         Some(cause) => print_line(format_args!(

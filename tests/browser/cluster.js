@@ -103,16 +103,15 @@ class Cluster {
     return (await promisify(execFile)(this.thalweg, words, { timeout: COMMAND_MS_MAX })).stdout;
   }
 
-  /** Runs a command as the administrator, and returns the JSON values that it prints. */
+  /** Runs a command as the administrator, and returns what it prints. */
+  print(line, ...more) {
+    const client = ["--command-config", `${this.secrets}/admin.properties`];
+    return this.run(...line.split(" "), ...more, ...client, "--bootstrap-server", this.brokers[0]);
+  }
+
+  /** Like `print`, but returns the JSON values. */
   async lines(line, ...more) {
-    const client = ["--command-config", `${this.secrets}/admin.properties`, "--output", "json"];
-    const printed = await this.run(
-      ...line.split(" "),
-      ...more,
-      ...client,
-      "--bootstrap-server",
-      this.brokers[0],
-    );
+    const printed = await this.print(line, ...more, "--output", "json");
     return printed.split("\n").filter(Boolean).map(JSON.parse);
   }
 

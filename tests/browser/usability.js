@@ -110,6 +110,19 @@ module.exports = {
     await Promise.all([light, dark].map(check));
   },
 
+  async "a demotion is one finding, which explains the missing replicas"({ cluster, tab }) {
+    await tab.go("cluster");
+
+    await cluster.print("cluster demote 3");
+
+    await tab.shows(/Node 3 is demoted[^]*goes on copying[^]*outside the ISR of \d+ partitions/);
+    await tab.shows(/Replicas in sync\s+\d+ of \d+[^]*is demoted, and copies/, card("Node 3"));
+    await tab.shows("copying, outside the ISR");
+    await eventually(async () => assert.doesNotMatch(await tab.text(), /lack a replica in sync:/));
+    await cluster.print("cluster promote 3");
+    await cluster.command("cluster status --wait 80s");
+  },
+
   async "a killed node is down on the map, and its own console says so"({
     cluster,
     nobody,

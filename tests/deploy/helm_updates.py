@@ -45,6 +45,31 @@ def upgrade_in_place(release: Release, released_chart: str) -> None:
     print("a release of the former chart was upgraded in place")
 
 
+def update_beside_demoted_node(release: Release) -> None:
+    """The probes pass beside a demoted node, and a hook waits only while that node is behind."""
+    release.thalweg("topic create slow --config follower.replication.throttled.replicas=*")
+    release.thalweg("cluster demote 3")
+    release.upgrade("--set podAnnotations.update=beside-demoted")
+    assert "Node 3 is demoted" in release.thalweg("cluster status")
+    print("an update has replaced a demoted node and the others")
+
+    # The throttle only makes the catch-up last.
+    release.thalweg("config set --all-brokers follower.replication.throttled.rate=1000")
+    release.pod(3).fail_machine()
+    release.thalweg("produce slow", ("x" * 999 + "\n") * 10_000)
+    release.pod(3).repair_machine()
+    health = ["sh", "/etc/thalweg/config/health.sh", "state"]
+    wait_for("the lag", lambda: "demoted-lags" in release.pod(2).execute(health).stdout, poll_s=1)
+    release.wait_until_ready()
+    release.api.must(f"kubectl delete pod {release.name}-2 --wait=false")
+    release.wait_until_held(2, "demoted-lags")
+    release.thalweg("config unset --all-brokers follower.replication.throttled.rate")
+    release.wait_until_ready()
+    release.thalweg("cluster promote 3")
+    release.thalweg("cluster status --wait 50s")
+    print("a hook has waited until the demoted node had caught up")
+
+
 def repair_by_upgrade(release: Release) -> None:
     """An operator overrides Helm's check and the hook, and at last uninstalls a broken cluster."""
     release.pod(1).fail_machine()
@@ -125,6 +150,7 @@ def main(programs: str, thalweg: str, folder: str, released_chart: str) -> None:
     kubelet = start_kubernetes(programs, thalweg, folder)
     release = Release(kubelet, "former")
     upgrade_in_place(release, released_chart)
+    update_beside_demoted_node(release)
     repair_by_upgrade(release)
     update_rendered(kubelet)
     shorten_retention_on_full_disks(Release(kubelet, "full"))

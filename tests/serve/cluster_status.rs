@@ -254,6 +254,38 @@ fn check_disk(nodes: &Nodes) {
 }
 
 #[test]
+fn a_demoted_node_is_one_problem_and_the_others_may_stop_only_while_it_keeps_up() {
+    let mut nodes = Nodes::start("cluster-demoted");
+    let run = |words: &str| nodes.try_run(words, "").expect("it succeeds");
+    run("cluster status --wait 60s");
+    run("topic create orders --partitions 6 --config follower.replication.throttled.replicas=*");
+    run("cluster status --wait 60s");
+
+    run("cluster demote 3");
+
+    let seen = wait_for("a demoted node that keeps up", || {
+        let seen = status(&nodes)?;
+        let is_out = seen["nodes"][2]["in_sync"] == 0;
+        (is_out && seen["may_stop"].as_array()?.len() == 3).then_some(seen)
+    });
+    assert_eq!(seen["problems"], serde_json::json!(["node 3 is demoted"]));
+    assert_eq!(seen["nodes"][2]["kept_out_of_isr"], 6);
+
+    // The throttle makes the catch-up last.
+    run("config set --all-brokers follower.replication.throttled.rate=1000");
+    nodes.kill(2);
+    let records = ("x".repeat(1_000) + "\n").repeat(10_000);
+    wait_for("the records", || nodes.run("produce orders", &records));
+    nodes.start_node(2);
+
+    let seen = wait_for("a demoted node that is behind", || {
+        status(&nodes).filter(|it| it["nodes"][2]["demoted_lag_ms"].as_u64() > Some(2_000))
+    });
+    assert_eq!(seen["nodes"][0]["waits_for_demoted"], true, "{seen}");
+    assert_eq!(seen["may_stop"], serde_json::json!([3000]), "{seen}");
+}
+
+#[test]
 fn without_a_majority_a_node_is_not_ready_and_a_script_can_wait_for_the_others() {
     let mut nodes = Nodes::start("cluster-minority");
     let wait = |nodes: &Nodes| nodes.try_run("cluster status --wait 60s", "");

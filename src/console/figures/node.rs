@@ -148,6 +148,7 @@ fn links(all: &Readings<'_>) -> Vec<Link> {
     }
     let links = links.into_iter().filter_map(|(label, is_up)| {
         let ages = all.of("thalweg_follower_owed_seconds", label);
+        let ages = ages.chain(all.of("thalweg_follower_lag_seconds", label));
         Some(Link {
             node: NodeId::of_broker(label.parse().ok()?)?,
             is_up,

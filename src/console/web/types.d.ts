@@ -210,13 +210,19 @@ interface NodeStatus {
   slow_cause: "disk" | "process" | "network" | null;
   demoted_by: "operator" | "controller" | null;
   may_stop: boolean;
+  why_needed: string | null;
   leads: number;
+  replicas: number;
+  in_sync: number;
+  kept_out_of_isr: number;
 }
 
 interface Cluster {
   cluster_id: string;
   controller: Figure;
   is_healthy: boolean;
+  has_hidden_topics: boolean;
+  cleanup_holds: string[];
   nodes: NodeStatus[];
   moves: Moves;
   findings: { severity: string; message: string; remedy: string | null }[];

@@ -46,11 +46,14 @@ impl Status {
     pub(super) fn condition_findings(&self) -> impl Iterator<Item = Finding> + '_ {
         self.nodes.values().filter_map(|node| {
             let (number, condition) = (self.numbers.of(node.id), node.condition);
+            let meaning = self.explain_demotion(node);
             let advice = match condition.demoted_by {
                 Some(DemotedBy::Operator) => {
-                    format!("'thalweg cluster promote {number}' takes it back.")
+                    format!("{meaning} 'thalweg cluster promote {number}' takes it back.")
                 }
-                Some(DemotedBy::Controller) => "It is taken back once it is well.".to_owned(),
+                Some(DemotedBy::Controller) => {
+                    format!("{meaning} It is taken back once it is well.")
+                }
                 None => format!(
                     "It is not demoted, because {}. 'thalweg cluster demote {number}' does that.",
                     self.why_not_demoted(node.id)

@@ -41,6 +41,7 @@ impl Node {
             // The report only names the cause, so that the health does not depend on who answers.
             self.is_disk_full |= self.is_storage_offline && report.is_full;
             self.faults = report.faults;
+            self.follower_lags = report.follower_lags;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::copies::TIMEOUT;
 use super::health::Finding;
-use super::{Node, Status, disks};
+use super::{Node, Status, disks, holds};
 use crate::{Client, NodeNumbers};
 use thalweg_wire::disk_use::Fault;
 
@@ -30,19 +30,24 @@ impl Status {
         }
     }
 
-    /// Queries all running brokers, the others at once.
+    /// Queries all running brokers for their faults and holds, the others at once.
     pub(super) fn query_all_faults(&mut self, client: &mut Client) {
         self.query_own_faults(client);
+        if let Some(node) = self.nodes.get_mut(&self.reported_by) {
+            node.holds = holds::query(client);
+        }
         let others = self
             .running_brokers()
             .filter(|it| it.id != self.reported_by);
         let others = Vec::from_iter(others.map(|it| (it.address.clone(), it.id)));
-        let query = |mut client| disks::query(&mut client);
+        let query = |mut client| Some((disks::query(&mut client)?, holds::query(&mut client)));
         let mut reports = (client.connector()).query_each(others.clone(), TIMEOUT, query);
         for (_, id) in others {
             let report = reports.extract_if(.., |it| it.0 == id).next();
             if let Some(node) = self.nodes.get_mut(&id) {
-                node.apply_required_report(report.map(|(_, report)| report));
+                let (report, holds) = report.map(|(_, answers)| answers).unzip();
+                node.apply_required_report(report);
+                node.holds = holds.flatten();
             }
         }
     }

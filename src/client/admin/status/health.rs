@@ -27,15 +27,19 @@ impl Status {
     /// problem. A single node may not know of a restart yet, and a node registers shortly before it
     /// serves clients. Also collects the faults that only each node knows.
     pub fn most_critical_view(mut self, connector: &Connector) -> Self {
-        if !self.is_replication_healthy() {
+        if !self.is_healthy_apart_from_slow_nodes() {
             return self;
         }
-        let reported_by = self.reported_by;
+        let (reported_by, is_healthy) = (self.reported_by, self.is_replication_healthy());
+        let is_worse = |other: &Self| match is_healthy {
+            true => !other.is_replication_healthy(),
+            false => !other.is_healthy_apart_from_slow_nodes(),
+        };
         let nodes = self.nodes.values_mut();
         for node in nodes.filter(|node| node.id != reported_by && node.role != Role::Controller) {
             let client = connector.connect_advertised(&node.address);
             match client.and_then(|mut it| Ok((Self::gather(&mut it)?, it))) {
-                Ok((other, _)) if !other.is_replication_healthy() => return other,
+                Ok((other, _)) if is_worse(&other) => return other,
                 Ok((_, mut client)) if self.numbers == NodeNumbers::OfThalweg => {
                     node.apply_required_report(disks::query(&mut client));
                 }
@@ -49,6 +53,15 @@ impl Status {
     /// Returns true if there is no problem, apart from the faults that only single nodes know.
     pub(super) fn is_replication_healthy(&self) -> bool {
         self.problems().len() == self.fault_findings().count()
+    }
+
+    /// Like `is_replication_healthy`, but slow and demoted nodes do not count either.
+    pub(super) fn is_healthy_apart_from_slow_nodes(&self) -> bool {
+        self.problems().len()
+            == self
+                .fault_findings()
+                .chain(self.condition_findings())
+                .count()
     }
 
     /// Returns the cluster's health problems, and the moves, whose end `--wait` awaits too.

@@ -19,17 +19,25 @@ pub(super) fn query(client: &mut Client) -> Option<Holds> {
 }
 
 impl Status {
-    pub(super) fn write_holds(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the sentences for each hold, with the nodes that have it.
+    pub(super) fn hold_notes(&self) -> Vec<String> {
         let mut nodes_by_text = BTreeMap::<&str, Vec<i32>>::new();
         for node in self.nodes.values() {
             for text in node.holds.iter().flat_map(Holds::values) {
                 nodes_by_text.entry(text).or_default().push(node.id);
             }
         }
-        for (text, nodes) in nodes_by_text {
+        let notes = nodes_by_text.into_iter().map(|(text, nodes)| {
             let noun = if nodes.len() == 1 { "node" } else { "nodes" };
             let nodes = self.numbers.join(nodes, ", ");
-            writeln!(f, "Cleanup is held back on {noun} {nodes}. {text}")?;
+            format!("Cleanup is held back on {noun} {nodes}. {text}")
+        });
+        notes.collect()
+    }
+
+    pub(super) fn write_holds(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for note in self.hold_notes() {
+            writeln!(f, "{note}")?;
         }
         let unknown = self.running_brokers().filter(|it| it.holds.is_none());
         let unknown = self.numbers.join(unknown.map(|it| it.id), ", ");

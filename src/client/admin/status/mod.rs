@@ -4,6 +4,7 @@
 mod conditions;
 mod controller;
 mod copies;
+mod demoted;
 mod disk_retention;
 mod disks;
 mod faults;
@@ -20,7 +21,7 @@ mod stopping;
 mod unhealthy;
 mod unknowns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -34,7 +35,7 @@ use thalweg_wire::codes::{
     BROKER_ONLY, CONDITION, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
 };
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
-use thalweg_wire::disk_use::{DiskUse, Fault};
+use thalweg_wire::disk_use::{DiskUse, Fault, FollowerLags};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
@@ -149,12 +150,18 @@ struct Node {
     transferable: usize,
     replicas: usize,
     in_sync: usize,
-    /// The number of partitions that would be under min ISR or offline without this node.
+    /// The number of partitions that would be under min ISR or offline without this node, apart
+    /// from those in which one of the `substitutes` would take its place.
     needed_by: usize,
+    /// The demoted nodes that would have to join an ISR if this node stopped.
+    substitutes: BTreeSet<i32>,
+    kept_out: demoted::KeptOut,
+    /// How far the followers of its partitions are behind, if it has answered.
+    follower_lags: Option<FollowerLags>,
 }
 
 impl Node {
-    fn to_json(&self) -> serde_json::Value {
+    fn to_json(&self, status: &Status) -> serde_json::Value {
         json!({
             "id": self.id,
             "address": self.address,
@@ -178,7 +185,10 @@ impl Node {
             "leads": self.leads,
             "replicas": self.replicas,
             "in_sync": self.in_sync,
+            "kept_out_of_isr": self.kept_out.partitions,
+            "demoted_lag_ms": status.demoted_lag(self).map(|it| it.ms),
             "needed_by": self.needed_by,
+            "waits_for_demoted": status.lagging_substitute(self).is_some(),
             "set_aside_copies": self.copies,
             "cleanup_holds": self.holds,
             "replacement": self.replacement,
@@ -233,6 +243,8 @@ pub struct Status {
     under_replicated: usize,
     /// How many of those lack only the new replicas of a move; see `Moves::is_copying`.
     copying: usize,
+    /// How many of those lack only replicas that a demotion keeps out of the ISR.
+    with_demoted: usize,
     /// The number of partitions that are under min ISR or have no leader.
     under_min_isr: usize,
     /// The names of the unhealthy and the unreplicated partitions.
@@ -323,57 +335,67 @@ impl Status {
             };
             status.nodes.insert(node.id, node);
         }
-        for (minimum, partition) in partitions {
-            let (all, in_sync) = (partition.replica_nodes.len(), partition.isr_nodes.len());
-            // As in Kafka, the effective min ISR is capped at the replica count.
-            let minimum = minimum.min(all);
-            status.partitions += 1;
-            status.under_replicated += usize::from(in_sync < all);
-            let is_below = in_sync < minimum || partition.leader_id.0 < 0;
-            status.under_min_isr += usize::from(is_below);
-            let has_successor = partition.isr_nodes.iter().any(|id| {
-                let node = status
-                    .nodes
-                    .get(&id.0)
-                    .filter(|_| *id != partition.leader_id);
-                node.is_some_and(|it| it.is_up && it.condition.demoted_by.is_none())
-            });
-            for id in &partition.replica_nodes {
-                let Some(node) = status.nodes.get_mut(&id.0) else {
-                    continue;
-                };
-                let is_in_sync = partition.isr_nodes.contains(id);
-                node.replicas += 1;
-                node.in_sync += usize::from(is_in_sync);
-                node.leads += usize::from(partition.leader_id == *id);
-                node.transferable += usize::from(partition.leader_id == *id && has_successor);
-                // The leader has just failed, and another ISR member is about to be elected.
-                let is_changing = partition.leader_id.0 < 0;
-                let is_needed = is_changing || in_sync <= minimum;
-                node.needed_by += usize::from(is_in_sync && is_needed);
-            }
-        }
+        partitions.for_each(|(minimum, partition)| status.count(minimum, partition));
         status
     }
 
+    /// Adds a partition to the counts of the cluster and of its nodes.
+    fn count(&mut self, minimum: usize, partition: &MetadataResponsePartition) {
+        let (all, in_sync) = (partition.replica_nodes.len(), partition.isr_nodes.len());
+        // As in Kafka, the effective min ISR is capped at the replica count.
+        let (minimum, leader) = (minimum.min(all), partition.leader_id);
+        self.partitions += 1;
+        self.under_replicated += usize::from(in_sync < all);
+        self.under_min_isr += usize::from(in_sync < minimum || leader.0 < 0);
+        let has_successor = partition.isr_nodes.iter().any(|id| {
+            let node = self.nodes.get(&id.0).filter(|_| *id != leader);
+            node.is_some_and(|it| it.is_up && it.condition.demoted_by.is_none())
+        });
+        // Without a leader, the last one has just failed, and another is about to be elected.
+        let needs_whole_isr = leader.0 < 0 || in_sync <= minimum;
+        let kept_out = self.kept_out_of(minimum, partition);
+        for id in &partition.replica_nodes {
+            let Some(node) = self.nodes.get_mut(&id.0) else {
+                continue;
+            };
+            let is_in_sync = partition.isr_nodes.contains(id);
+            node.replicas += 1;
+            node.in_sync += usize::from(is_in_sync);
+            node.leads += usize::from(leader == *id);
+            node.transferable += usize::from(leader == *id && has_successor);
+            if kept_out.contains(&id.0) {
+                node.kept_out.partitions += 1;
+                node.kept_out.leaders.insert(leader.0);
+            }
+            node.needed_by += usize::from(is_in_sync && needs_whole_isr && kept_out.is_empty());
+            if is_in_sync && in_sync <= demoted::others_needed(minimum) {
+                node.substitutes.extend(&kept_out);
+            }
+        }
+    }
+
     fn classify(&mut self, topic: &str, minimum: usize, partition: &MetadataResponsePartition) {
+        let all = partition.replica_nodes.len();
+        let kept_out = self.kept_out_of(minimum.min(all), partition).len();
         if self.moves.is_copying(topic, partition) {
             self.copying += 1;
+        } else if kept_out > 0 && partition.isr_nodes.len() + kept_out == all {
+            self.with_demoted += 1;
         } else {
             self.named.add(topic, minimum, partition);
         }
     }
 
-    /// Counts the partitions that lack a replica for another reason than a move.
+    /// Counts the partitions that lack a replica for another reason than a move or a demotion.
     fn degraded(&self) -> usize {
-        self.under_replicated - self.copying
+        self.under_replicated - self.copying - self.with_demoted
     }
 
     pub fn to_json(&self) -> serde_json::Value {
         json!({
             "cluster_id": self.cluster_id,
             "metadata_leader": self.metadata_leader,
-            "nodes": self.nodes.values().map(Node::to_json).collect::<Vec<_>>(),
+            "nodes": self.nodes.values().map(|it| it.to_json(self)).collect::<Vec<_>>(),
             "partitions": self.partitions,
             "lack_replicas": self.under_replicated,
             "below_minimum": self.under_min_isr,
@@ -383,6 +405,7 @@ impl Status {
             "has_hidden_topics": self.has_hidden_topics,
             "may_stop": self.may_stop(),
             "is_replication_healthy": self.is_replication_healthy(),
+            "is_healthy_apart_from_slow_nodes": self.is_healthy_apart_from_slow_nodes(),
             "problems": self.problems(),
         })
     }
@@ -435,6 +458,10 @@ impl std::fmt::Display for Status {
         match (lacking, below) {
             (0, 0) if self.has_hidden_topics => {}
             (0, 0) if partitions == 0 => writeln!(f, "There are no partitions yet.")?,
+            (0, 0) if self.with_demoted > 0 => writeln!(
+                f,
+                "All {partitions} partitions can be written with acks=all."
+            )?,
             (0, 0) if self.copying > 0 => writeln!(
                 f,
                 "Of {partitions} partitions {} are being copied. All other replicas are in sync.",

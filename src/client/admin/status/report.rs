@@ -23,9 +23,12 @@ pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
             "demoted_by": node.condition.demoted_by,
             "is_voter": status.voters.contains(&node.id),
             "may_stop": may_stop.contains(&node.id),
+            "why_needed": status.why_needed(node).filter(|_| node.is_up),
             "leads": node.leads,
             "replicas": node.replicas,
             "in_sync": node.in_sync,
+            "kept_out_of_isr": node.kept_out.partitions,
+            "demoted_lag_ms": status.demoted_lag(node).map(|it| it.ms),
         })
     });
     let rows = findings.iter().map(|it| {
@@ -39,6 +42,8 @@ pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
         "cluster_id": status.cluster_id,
         "controller": status.metadata_leader.map(|id| status.numbers.of(id)),
         "is_healthy": findings.is_empty(),
+        "has_hidden_topics": status.has_hidden_topics,
+        "cleanup_holds": status.hold_notes(),
         "nodes": nodes.collect::<Value>(),
         "moves": status.moves.to_report(&Progress::gather(&status, client)),
         "findings": rows.collect::<Value>(),

@@ -24,6 +24,12 @@ impl Status {
                 node.needed_by
             ));
         }
+        if let Some(demoted) = self.lagging_substitute(node) {
+            return Some(format!(
+                "Without it, writes would stop until the demoted node {} has caught up.",
+                self.numbers.of(demoted.id)
+            ));
+        }
         let sentence = "The other voters that can store metadata are no majority.";
         (!self.has_majority_without(node.id)).then(|| sentence.to_owned())
     }

@@ -27,6 +27,8 @@ import { movesCard, movesNotice } from "./moves.js";
 const BOX = { width: 182, height: 62 };
 /** With more nodes, only the links with a problem have a label. */
 const LABELLED_NODES_MAX = 5;
+/** A follower with less lag keeps up. */
+const BEHIND_SECONDS = 2;
 
 /** @type {Page} */
 export const clusterPage = () => () => {
@@ -40,24 +42,35 @@ export const clusterPage = () => () => {
   return [
     pageHeader(["Cluster", cluster.data && health(cluster.data)], summary),
     (cluster.data || cluster.error) && loaded(cluster, findings),
+    cluster.data?.cleanup_holds.map((text) => notice("info", prose(text))),
     cluster.data && movesCard(cluster.data.moves),
     loaded(summaries, () => [
       nodes.length > 1 && card("Map", [map(nodes), mapList(nodes)], muted(caption)),
-      h("div.nodes", {}, nodes.map(nodeCard)),
+      h(
+        "div.nodes",
+        {},
+        nodes.map((node) => nodeCard(node, nodes)),
+      ),
     ]),
   ];
 };
 
 /** @param {Cluster} cluster */
 export function health(cluster) {
+  if (cluster.has_hidden_topics && cluster.findings.length === 1) return badge("Unknown", "warn");
   if (!cluster.is_healthy) return badge("Needs attention", "bad");
   return cluster.moves.total > 0 ? badge("Balancing") : badge("Healthy", "good");
 }
 
+/** Shows the quoted commands in a text as code. @param {string} text */
+const prose = (text) =>
+  text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+/** Returns true if a demotion keeps the node out of ISRs. @param {MapNode | undefined} node */
+const isKeptOut = (node) => (node?.status?.kept_out_of_isr ?? 0) > 0;
+
 /** Shows the findings and any moves. @param {Cluster} cluster */
 export function findings(cluster) {
-  const prose = (/** @type {string} */ text) =>
-    text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
   const lines = cluster.findings.map(({ message, remedy }) =>
     h("p", {}, h("b", {}, sentence(message), ". "), remedy && prose(remedy)),
   );
@@ -162,12 +175,13 @@ function linkState(a, b) {
   if (reports.some((it) => !it.is_up)) return { text: "link down", tone: "bad" };
   const lag = reports.reduce((sum, it) => sum + (it.lag_bytes ?? 0), 0);
   const seconds = Math.max(...reports.map((it) => it.lag_seconds ?? 0));
-  if (seconds >= 2) return { text: `${bytes(lag)}, ${duration(seconds)} behind`, tone: "warn" };
+  if (seconds >= BEHIND_SECONDS) return { text: `${duration(seconds)} behind`, tone: "warn" };
+  if (isKeptOut(a) || isKeptOut(b)) return { text: "copying, outside the ISR", tone: "warn" };
   return { text: lag > 0 ? bytes(lag) : "in sync", tone: "good" };
 }
 
-/** @param {MapNode} node */
-function nodeCard(node) {
+/** @param {MapNode} node @param {MapNode[]} nodes */
+function nodeCard(node, nodes) {
   const { status, figures } = node;
   const [state, tone] = stateOf(node);
   const roles = [
@@ -182,6 +196,7 @@ function nodeCard(node) {
     "div.node",
     {},
     h("p.muted", {}, roles.filter(Boolean).join(" · "), configsLink(node)),
+    status?.why_needed && h("p", {}, status.why_needed),
     isOld &&
       notice(
         "warn",
@@ -189,20 +204,23 @@ function nodeCard(node) {
           ? "This node has sent no figures."
           : `These figures are ${duration(figures.age_seconds)} old.`,
       ),
-    figures ? nodeFigures(figures, status) : h("p.muted", {}, "This node has sent no figures."),
+    figures
+      ? nodeFigures(figures, status, nodes)
+      : h("p.muted", {}, "This node has sent no figures."),
   );
   const mayStop =
     status?.state === "up" && (status.may_stop ? badge("May stop") : badge("Do not stop", "warn"));
   return card(`Node ${node.id}`, body, mayStop, badge(state, tone));
 }
 
-/** @param {NodeRow} it @param {NodeStatus} [status] */
-function nodeFigures(it, status) {
+/** @param {NodeRow} it @param {NodeStatus | undefined} status @param {MapNode[]} nodes */
+function nodeFigures(it, status, nodes) {
   const facts = [
     ["In", byteRate(it.in_bytes_per_second)],
     ["Out", byteRate(it.out_bytes_per_second)],
     ["Flush time", latency(it.flush_mean_seconds)],
     ["Leader of", exact(status?.leads ?? it.leader_partitions)],
+    ["Replicas in sync", status ? `${exact(status.in_sync)} of ${exact(status.replicas)}` : "–"],
     ["Under-replicated", exact(it.under_replicated_partitions)],
     ["Connections", exact(it.connections)],
     ["Batches", bytes(it.disk_use?.batches_bytes)],
@@ -231,14 +249,23 @@ function nodeFigures(it, status) {
   const disks = it.disks.map(({ path, free_bytes: free, size_bytes: size }) =>
     gauge("Disk", size > 0 ? 1 - free / size : 0, `${bytes(free)} free`, `${path}, ${bytes(size)}`),
   );
-  const links = it.links.map(({ node, is_up: isUp, lag_bytes: lag, lag_seconds: seconds }) => {
-    const text = lag ? `${bytes(lag)}, ${latency(seconds)} behind` : "in sync";
-    return h("div.peer", {}, `To node ${node}`, isUp ? muted(text) : badge("Link down", "bad"));
+  const links = it.links.map((link) => {
+    const ends = nodes.filter(({ id }) => id === it.node || id === link.node);
+    const state = link.is_up ? muted(linkText(link, ends)) : badge("Link down", "bad");
+    return h("div.peer", {}, `To node ${link.node}`, state);
   });
   const list = facts.map(([label, value]) =>
     h("div", { title: MEANINGS.get(label) }, h("dt", {}, label), h("dd", {}, value)),
   );
   return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, !it.is_silent && links)];
+}
+
+/** Describes a link that is up. @param {PeerLink} link @param {MapNode[]} ends */
+function linkText({ lag_bytes: lag, lag_seconds: seconds }, ends) {
+  if ((seconds ?? 0) >= BEHIND_SECONDS) return `${duration(seconds)} behind`;
+  const demoted = ends.find(isKeptOut);
+  if (demoted) return `node ${demoted.id} is demoted, and copies`;
+  return lag ? `${bytes(lag)}, ${latency(seconds)} behind` : "in sync";
 }
 
 /** Only a running broker describes its configs. @param {MapNode} node */
