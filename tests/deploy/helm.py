@@ -129,8 +129,28 @@ def grow_and_shrink(release: Release) -> None:
     assert metrics.getresponse().status == 401
     metrics.close()
     assert release.thalweg("consume kept --group readers --from-beginning --until-end") == ""
-    release.uninstall()
     print("three nodes have shrunk to one, which was installed again with TLS and a login")
+    open_only_on_purpose(release, small({"log.retention.ms": 864_000_000}, nodes=1))
+
+
+def open_only_on_purpose(release: Release, unsecured: Object) -> None:
+    """Values that lack a Secret do not open a single node, and the manual's procedure does."""
+    api, name = release.api, release.name
+    upgrade = f"helm upgrade {name} {CHART} --values -"
+    api.refuses(upgrade, "set auth.disabled=true", unsecured | {"tls": SECURED["tls"]})
+    api.refuses(upgrade, "set tls.disabled=true", unsecured | {"auth": SECURED["auth"]})
+    release.uninstall()
+    api.refuses(f"helm install {name} {CHART} --values -", "is not set", unsecured)
+
+    release.install(SECURED | unsecured)
+    release.follow("Turn off logins or TLS")
+    release.wait_until_ready()
+    release.upgrade("--set tls.secret= --set tls.disabled=true")
+    release.check_records()
+    client = AdminClient({"bootstrap.servers": release.bootstrap, "log_level": 0})
+    assert "kept" in client.list_topics(None, 60).topics
+    release.uninstall()
+    print("a secured node was opened only on purpose")
 
 
 def check_policies(release: Release) -> None:
@@ -206,9 +226,11 @@ def run_secured(release: Release, login: dict[str, str]) -> None:
     check_policies(release)
     check_racks_and_security(release, login)
     workload = Workload("broker-1.outside.test:9094", login)
-    for flags, message in (("--set auth.secret=", "tls.secret and auth.secret"),
+    for flags, message in (("--set auth.secret= --set auth.disabled=true",
+                            "tls.secret and auth.secret"),
                            ("--set storage.size=1Ti", "storage cannot change"),
-                           ("--set tls.secret= --set external.enabled=false", "rolling update")):
+                           ("--set tls.secret=,tls.disabled=true,external.enabled=false",
+                            "rolling update")):
         release.api.refuses(release.upgrade_command(flags), message)
     print("three nodes have racks, TLS, a login and addresses for clients outside")
 

@@ -79,6 +79,9 @@ def run_as_dependency(kubelet: Kubelet) -> None:
     api, release = kubelet.api, Release(kubelet, "shop-log")
     release.release, parent = "shop", create_parent(api)
     api.create("Secret", "extra", stringData={"limits": "batch=765432\n"})
+    api.refuses(f"helm install shop {parent}", "Set thalweg.nameOverride")
+    api.must(f"helm template shop {parent} --kube-version 1.34.0 "
+             "--set thalweg.fullnameOverride=shop")
     kubelet.machine_address = IPV6_MACHINE
     release.install({"thalweg": VALUES}, parent)
     check_objects(release)

@@ -24,6 +24,8 @@ REFUSED: list[tuple[Object, str]] = [
     ({"image": {"tag": "sha256:abcd"}}, "TAG@sha256:DIGEST"),
     ({"auth": {"secret": "a"}, "config": {"sasl.enabled.mechanisms": "PLAIN"}}, "SCRAM-SHA-512"),
     ({"tls": {"secret": "a"}, "config": {"ssl.client.auth": "required"}}, "has no certificate"),
+    ({"auth": {"secret": "a", "disabled": True}}, "auth.disabled contradicts"),
+    ({"tls": {"secret": "a", "disabled": True}}, "tls.disabled contradicts"),
     ({"initialNodes": 4}, "initialNodes is greater than nodes"),
     ({"removedNodes": [2]}, "Only the highest nodes"),
     ({"external": {"enabled": True}, "tls": {"secret": "a"}}, "needs tls.secret and auth.secret"),
@@ -101,6 +103,10 @@ def check_values(api: ApiServer) -> None:
         assert text not in rendered, text
     with_login = api.must(template, {"auth": {"secret": "a"}})
     assert "--metrics-login" in with_login and "HTTPS" not in with_login
+    rendered_by_default = api.must(template)
+    opened = api.must(template, {"auth": {"disabled": True}, "tls": {"disabled": True}})
+    for key in ("ssl.certificate.location", "sasl.enabled.mechanisms", "authorizer.class.name"):
+        assert f" {key}=\n" in opened and key not in rendered_by_default, key
     check_tiered_storage(api, template)
     apply_rendered(api)
     print("the chart passes the linter, and refuses bad values")

@@ -23,8 +23,8 @@ image:
   pullSecrets: []
 
 # These name the objects RELEASE-nameOverride, or fullnameOverride, which may be a template. In a
-# parent chart, set one of them, so that the names differ from the parent's. NAME cannot change
-# later, because the volumes have it.
+# parent chart one of them is required, so that the names differ from the parent's. NAME cannot
+# change later, because the volumes have it.
 nameOverride: ""
 fullnameOverride: ""
 
@@ -128,6 +128,8 @@ tls:
   # must name *.NAME.NAMESPACE.svc.cluster.local, the name with which clients bootstrap, and the
   # external hosts unless external.tlsSecret is set. A renewed certificate needs no restart.
   secret: ""
+  # Confirms that a cluster which had TLS shall run without it. An empty `secret` alone is refused.
+  disabled: false
 
 auth:
   # A Secret whose key users.properties has a line USER=PASSWORD for each user. Clients must then
@@ -135,6 +137,9 @@ auth:
   # stores these users once; later ones come from `thalweg user add`. Write each backslash in a
   # password twice.
   secret: ""
+  # Confirms that a cluster which had logins shall give every client full access. An empty `secret`
+  # alone is refused.
+  disabled: false
   # The super user, who must be in that file. The startup probe, the preStop hook and
   # `kubectl exec NAME-1 -- thalweg` log in as this user, so change this user's password in
   # the cluster first, and then in the Secret.

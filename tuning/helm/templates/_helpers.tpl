@@ -122,6 +122,14 @@ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{{ .Values.auth.admin }}
   {{- range .Values.auth.superUsers }};User:{{ trimPrefix "User:" . | replace "\\" "\\\\" }}{{ end }}
 {{- end }}
+{{- /* A broker lets a secured cluster be opened only by keys that are set to nothing. */}}
+{{- if .Values.tls.disabled }}
+ssl.certificate.location=
+{{- end }}
+{{- if .Values.auth.disabled }}
+sasl.enabled.mechanisms=
+authorizer.class.name=
+{{- end }}
 {{- with .Values.topics }}
 create.topics={{ include "thalweg.topics" . }}
 {{- end }}

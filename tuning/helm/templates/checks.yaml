@@ -122,6 +122,14 @@
   {{- end }}
 {{- end }}
 
+{{- range $value := list "auth" "tls" }}
+  {{- with get $.Values $value }}
+    {{- if and .secret .disabled }}
+      {{- fail (printf "%s.disabled contradicts %s.secret. Set only one of them." $value $value) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- /* The startup probe is a client of the listener INTERNAL. */}}
 {{- $internal := dict }}
 {{- range $key := list "sasl.enabled.mechanisms" "ssl.client.auth" }}

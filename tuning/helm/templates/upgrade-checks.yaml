@@ -27,7 +27,29 @@
       "cluster is unknown. For a dry run, use --dry-run=server. Otherwise set initialNodes.") }}
 {{- end }}
 
+{{- /*
+A parent chart usually names its own objects after the release too, and Helm lets one of two with
+the same name replace the other. A cluster that exists keeps its name.
+*/}}
+{{- if and (contains "/charts/" .Template.BasePath) (not (include "thalweg.exists" .))
+    (not .Values.nameOverride) (not .Values.fullnameOverride) }}
+  {{- fail (cat "As a dependency, this chart would name its Service" $name "as the parent may do"
+      "too. Set" (printf "%s.nameOverride," .Chart.Name) "such as to 'thalweg'. If the cluster"
+      "exists already, as under Argo CD, keep its name with"
+      (printf "%s.fullnameOverride=%s." .Chart.Name $name)) }}
+{{- end }}
+
 {{- if $previous }}
+  {{- /* `helm upgrade` without --reuse-values forgets every value that it is not given again. */}}
+  {{- range $value, $sign := dict "auth" "SASL_" "tls" "SSL" }}
+    {{- $values := get $.Values $value }}
+    {{- if and (contains $sign $previous.protocol) (not $values.secret) (not $values.disabled) }}
+      {{- fail (cat "The cluster has the protocol" $previous.protocol "but"
+          (printf "%s.secret" $value) "is not set. Set it again, or upgrade with --reuse-values. To"
+          "open the cluster on purpose, set" (printf "%s.disabled=true." $value)) }}
+    {{- end }}
+  {{- end }}
+
   {{- $before := int $previous.nodes }}
   {{- $startOver := "If the cluster has never started, see \"To start over\" in values.yaml." }}
 
