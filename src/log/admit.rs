@@ -2,7 +2,7 @@
 //! offsets, leader epoch and timestamps.
 
 use super::config::TopicConfig;
-use super::decompression::{Decompression, cause_of, start_walk};
+use super::decompression::{Decompression, start_walk};
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::ProducerBatch;
@@ -213,7 +213,7 @@ fn step(
             Ok(has_ended) => break has_ended,
             Err(flaw) => flaw,
         };
-        invalid.push(refusal(flaw, wanted, batch, work.bytes_max));
+        invalid.push(refusal(flaw, wanted, work.bytes_max));
         let is_readable = matches!(flaw, Flaw::NoKey { .. } | Flaw::Time { .. });
         if !is_readable || invalid.len() == RecordCheck::INVALID_RECORDS_MAX {
             break true;
@@ -229,14 +229,9 @@ fn step(
 
 /// Returns the error for a flaw of a batch that was decompressed with the limit `bytes_max`.
 #[cold]
-pub(super) fn refusal(
-    flaw: Flaw,
-    wanted: &Wanted,
-    batch: &CheckedBatch,
-    bytes_max: usize,
-) -> LogError {
+pub(super) fn refusal(flaw: Flaw, wanted: &Wanted, bytes_max: usize) -> LogError {
     let [earliest, latest] = wanted.times;
-    match cause_of(flaw, batch, bytes_max) {
+    match flaw {
         Flaw::Malformed { record } => LogError::MalformedRecord { record },
         Flaw::NoKey { record } => LogError::NoKey { record },
         Flaw::Time { record, time } => LogError::InvalidTimestamp {

@@ -60,7 +60,7 @@ impl Conversion {
             to.level = to.level.min(SMALL_ZSTD_LEVEL_MAX);
         }
         let converted = recode(batch, to, max, cost);
-        let converted = converted.map_err(|flaw| refusal(flaw, &Wanted::ANYTHING, batch, max))?;
+        let converted = converted.map_err(|flaw| refusal(flaw, &Wanted::ANYTHING, max))?;
         check_size(&converted, self.bytes_max)?;
         Ok(converted)
     }

@@ -52,7 +52,7 @@ fn plain(batch: &CheckedBatch, bytes_max: usize, cost: &mut usize) -> Result<Che
     header.attributes &= !batch.codec.bits();
     let mut bytes = header.encode().to_vec();
     loop {
-        let more = stream.fill_buf().map_err(|_| Flaw::Decompression)?;
+        let more = stream.fill_buf().map_err(decompress::flaw_of)?;
         let count = more.len();
         if count == 0 {
             break;

@@ -210,7 +210,7 @@ impl RecordStream {
 
     /// Returns the next decompressed bytes, or an empty slice at the end.
     fn buffer(&mut self) -> Result<&[u8], Flaw> {
-        self.stream.fill_buf().map_err(|_| Flaw::Decompression)
+        self.stream.fill_buf().map_err(decompress::flaw_of)
     }
 
     fn consume(&mut self, bytes: usize) -> Result<(), Flaw> {

@@ -2,6 +2,7 @@ mod golden;
 mod recode;
 mod thin;
 mod walk;
+mod zstd_windows;
 
 use super::*;
 use bytes::Bytes;
@@ -178,12 +179,12 @@ fn a_decompression_bomb_stops_at_the_limit() {
 
 #[test]
 fn an_oversized_zstd_window_is_rejected_before_it_is_filled() {
-    // Frames of one run-length block, whose headers ask for windows of 2 TiB, 2 GiB and 16 MiB
+    // Frames of one run-length block, whose headers ask for windows of 2 TiB, 2 GiB and 144 MiB
     // or for a single segment of 4 GiB.
     let headers: [&[u8]; 4] = [
         b"\x00\xf8",
         b"\x00\xa8",
-        b"\x00\x70",
+        b"\x00\x89",
         b"\xa0\xff\xff\xff\xff",
     ];
     for header in headers {

@@ -1,9 +1,9 @@
 //! Streaming decompression for Kafka's four codecs, with limits on memory and work.
 //!
-//! Lengths in the input are never trusted: output is produced on demand, and oversized windows and
-//! blocks are rejected. One read may decompress a whole block: 4 MiB for lz4, 128 KiB for zstd, and
-//! up to the caller's limit for snappy. An oversized zstd block is rejected no later than when the
-//! window fills. A batch could hold millions of empty blocks, so two in a row are rejected.
+//! Lengths in the input are never trusted: output is produced on demand, and windows and blocks are
+//! limited. One read may decompress a whole block: 4 MiB for lz4, 128 KiB for zstd, and up to the
+//! caller's limit for snappy. An oversized zstd block is rejected no later than when the window
+//! fills. A batch could hold millions of empty blocks, so two in a row are rejected.
 //!
 //! Every produced batch passes through here, so records are read in the buffer into which they are
 //! decoded, and a thread reuses that buffer and its zstd context for the next batch.
@@ -22,6 +22,7 @@ use bytes::{Buf, Bytes};
 
 use super::check::BatchError;
 use super::header::Codec;
+use super::walk::Flaw;
 
 pub(super) use lz4::has_linked_blocks;
 
@@ -178,4 +179,17 @@ fn first_bytes(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
 
 fn invalid_data() -> Error {
     Error::from(ErrorKind::InvalidData)
+}
+
+/// Returns the error for a block or a window that needs more memory than the caller allows.
+fn too_large() -> Error {
+    Error::from(ErrorKind::OutOfMemory)
+}
+
+/// Returns the flaw of a batch whose `Stream` has failed with `error`.
+pub(super) fn flaw_of(error: Error) -> Flaw {
+    match error.kind() == ErrorKind::OutOfMemory {
+        true => Flaw::TooLarge,
+        false => Flaw::Decompression,
+    }
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 
-use super::{Decoder, first_bytes, invalid_data};
+use super::{Decoder, first_bytes, invalid_data, too_large};
 
 /// The maximum expansion ratio: 64 bytes from a three-byte copy.
 const GROWTH_MAX: usize = 22;
@@ -40,8 +40,11 @@ impl Decoder for Snappy {
         };
         let block = self.rest.get(..length).ok_or_else(invalid_data)?;
         let claimed = snap::raw::decompress_len(block)?;
-        if claimed > self.bytes_max.min(length.saturating_mul(GROWTH_MAX)) {
+        if claimed > length.saturating_mul(GROWTH_MAX) {
             return Err(invalid_data());
+        }
+        if claimed > self.bytes_max {
+            return Err(too_large());
         }
         let decoded = snap::raw::Decoder::new().decompress(block, first_bytes(out, claimed))?;
         self.rest.advance(length);

@@ -1,18 +1,29 @@
 //! Decodes concatenated zstd frames (RFC 8878).
+//!
+//! A streaming compressor does not know how much will follow, so it states its level's whole window
+//! in every frame: Java's producer at level 22 states 128 MiB for ten bytes. libzstd would allocate
+//! that. No match reaches further back than the start of its frame, so such a frame is decoded with
+//! a smaller window instead, and is too large only if its content exceeds that window.
 
 use std::cell::Cell;
 use std::io;
 
 use bytes::{Buf, Bytes};
-use zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
+use zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective};
 
-use super::{Decoder, first_bytes, invalid_data};
+use super::{Decoder, first_bytes, invalid_data, too_large};
 
 const MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
-/// A window that is always allowed; levels up to 19 need no more.
-const WINDOW_BYTES: usize = 8 << 20;
-/// The largest window that libzstd accepts as a limit on every platform.
-const WINDOW_LOG_MAX: u32 = 30;
+/// The position of a frame's flags, and of the window descriptor that follows them.
+const FLAGS_AT: usize = 4;
+const WINDOW_AT: usize = 5;
+/// The flag of a frame that has no window descriptor, because its window is its content size.
+const SINGLE_SEGMENT: u8 = 0x20;
+const HEADER_BYTES_MAX: usize = 18;
+/// A window that is always allowed; levels up to 19 state no more.
+const WINDOW_BYTES_MIN: u64 = 8 << 20;
+/// The window of level 22. libzstd refuses a larger one by default, and so do Kafka's consumers.
+const WINDOW_BYTES_MAX: u64 = 128 << 20;
 /// The maximum input per step. It exceeds one block, the smallest unit that yields output.
 const INPUT_BYTES_MAX: usize = 256 << 10;
 /// The output per step. libzstd decodes a frame that states no larger size without a copy.
@@ -30,6 +41,10 @@ pub(super) struct Zstd {
     /// The input that the context has not consumed.
     rest: Bytes,
     is_in_frame: bool,
+    /// The most memory for a window.
+    window_bytes_max: u64,
+    /// The output that the current frame may still have, if its window was reduced.
+    output_left: Option<u64>,
 }
 
 impl Zstd {
@@ -38,30 +53,76 @@ impl Zstd {
         let spare = SPARE_CONTEXT.try_with(Cell::take).ok().flatten();
         let mut context = spare.or_else(DCtx::try_create)?;
         context.reset(ResetDirective::SessionOnly).ok()?;
-        let window_log = bytes_max.max(WINDOW_BYTES).ilog2().min(WINDOW_LOG_MAX);
-        let limit = DParameter::WindowLogMax(window_log);
-        context.set_parameter(limit).ok()?;
         Some(Zstd {
             context: Some(context),
             rest: body,
             is_in_frame: false,
+            window_bytes_max: (bytes_max as u64).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),
+            output_left: None,
         })
     }
+
+    /// Checks the next frame's header. If its window is too large, decodes it with a smaller one.
+    fn begin_frame(&mut self, output: &mut OutBuffer<'_, [u8]>) -> io::Result<()> {
+        self.output_left = None;
+        // In some builds libzstd reads its legacy formats too, which have other magics.
+        let is_known = self.rest.starts_with(MAGIC);
+        let fields = self.rest.get(FLAGS_AT..=WINDOW_AT).filter(|_| is_known);
+        let Some(&[flags, descriptor]) = fields else {
+            return Err(invalid_data());
+        };
+        if flags & SINGLE_SEGMENT != 0 {
+            return match zstd_safe::get_frame_content_size(&self.rest) {
+                Ok(Some(bytes)) if bytes > self.window_bytes_max => Err(too_large()),
+                _ => Ok(()),
+            };
+        }
+        let stated = window_bytes(descriptor);
+        if stated <= self.window_bytes_max {
+            return Ok(());
+        }
+        let reduced = (0..=descriptor).find(|it| window_bytes(*it) >= self.window_bytes_max);
+        let reduced = reduced.filter(|_| stated <= WINDOW_BYTES_MAX);
+        let mut header = Vec::from_iter(self.rest.iter().copied().take(HEADER_BYTES_MAX));
+        *header.get_mut(WINDOW_AT).ok_or_else(invalid_data)? = reduced.ok_or_else(invalid_data)?;
+        self.output_left = Some(self.window_bytes_max);
+        self.decompress(Some(&header), output)
+    }
+
+    /// Passes the next input to libzstd, or else a modified `copy` of its first bytes.
+    fn decompress(&mut self, copy: Option<&[u8]>, out: &mut OutBuffer<'_, [u8]>) -> io::Result<()> {
+        let context = self.context.as_mut().ok_or_else(invalid_data)?;
+        let next = self.rest.get(..INPUT_BYTES_MAX).unwrap_or(&self.rest);
+        let mut input = InBuffer::around(copy.unwrap_or(next));
+        let decoded = context.decompress_stream(out, &mut input);
+        let taken = input.pos();
+        // Zero means that the frame is complete and fully flushed.
+        self.is_in_frame = decoded.map_err(|_| invalid_data())? != 0;
+        self.rest.advance(taken);
+        Ok(())
+    }
+}
+
+/// Returns the size that a window descriptor states (RFC 8878, 3.1.1.1.2).
+fn window_bytes(descriptor: u8) -> u64 {
+    let (exponent, mantissa) = (descriptor >> 3, descriptor & 7);
+    (u64::from(8 | mantissa) << 7) << exponent
 }
 
 impl Decoder for Zstd {
     fn decode(&mut self, out: &mut Vec<u8>) -> io::Result<usize> {
-        // In some builds libzstd reads its legacy formats too, which have other magics.
-        let is_known = self.is_in_frame || self.rest.starts_with(MAGIC);
-        let context = self.context.as_mut().filter(|_| is_known);
-        let context = context.ok_or_else(invalid_data)?;
-        let mut input = InBuffer::around(self.rest.get(..INPUT_BYTES_MAX).unwrap_or(&self.rest));
         let mut output = OutBuffer::around(first_bytes(out, OUTPUT_BYTES));
-        let decoded = context.decompress_stream(&mut output, &mut input);
-        let (taken, produced) = (input.pos(), output.pos());
-        // Zero means that the frame is complete and fully flushed.
-        self.is_in_frame = decoded.map_err(|_| invalid_data())? != 0;
-        self.rest.advance(taken);
+        if !self.is_in_frame {
+            self.begin_frame(&mut output)?;
+        }
+        // A tiny frame may have ended within the copy of its header.
+        if self.is_in_frame || self.output_left.is_none() {
+            self.decompress(None, &mut output)?;
+        }
+        let produced = output.pos();
+        if let Some(left) = &mut self.output_left {
+            *left = left.checked_sub(produced as u64).ok_or_else(too_large)?;
+        }
         Ok(produced)
     }
 

@@ -38,6 +38,16 @@ fn with_body(batch: &Bytes, body: &[u8]) -> Bytes {
     batch.into()
 }
 
+/// Returns a small uncompressed batch as one zstd block, in a frame with the header that Java's
+/// producer writes at level 22. It states a window of 128 MiB.
+fn at_level_22(plain: Bytes) -> Bytes {
+    const LAST_RAW_BLOCK: u32 = 1;
+    let records = &plain[61..];
+    let block = (((records.len() as u32) << 3) | LAST_RAW_BLOCK).to_le_bytes();
+    let frame = [b"\x28\xb5\x2f\xfd\0\x88", &block[..3], records].concat();
+    with_body(&keyed(Codec::Zstd, b"k", None), &frame)
+}
+
 fn produce(broker: &mut Broker, topic: &str, batch: Bytes) -> i16 {
     let socket = broker.connect();
     let response = broker.call(socket, &produce_of(topic, 0, -1, batch), 9);
@@ -72,16 +82,16 @@ fn a_batch_beyond_the_limit_is_refused_only_if_it_must_be_in_memory() {
             keyed(Codec::Zstd, b"k", Some(5 * MIB)),
             [0, 0, too_large, too_large],
         ),
-        // A window of 32 MiB, a single segment of 16 MiB, and a raw block of 6 MiB.
-        (
-            with_body(&zstd, b"\x28\xb5\x2f\xfd\0\x78\x08\0\0x"),
-            unreadable,
-        ),
+        (at_level_22(keyed(Codec::None, b"k", Some(10))), [0; 4]),
+        // A single segment of 16 MiB, and a raw block of 6 MiB.
         (
             with_body(&zstd, b"\x28\xb5\x2f\xfd\xa0\0\0\0\x01\x08\0\0x"),
             unreadable,
         ),
-        (with_body(&snappy, b"\x80\x80\x80\x03\0x"), unreadable),
+        (
+            with_body(&snappy, &[&b"\x80\x80\x80\x03"[..], &[0; MIB / 2]].concat()),
+            unreadable,
+        ),
     ] {
         let topics = ["off", "plain", "converted", "compacted"];
 
