@@ -29,6 +29,8 @@ enum Device {
     Emulated,
     /// A disk on a busy host: four times a second, at random, it pauses for 3 to 8 ms.
     Noisy,
+    /// A network volume without a quota: every operation takes this much longer.
+    Even(Span),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -222,12 +224,22 @@ impl Model {
             Device::Pausing => period_began(now) + PERIOD / 10,
             Device::Emulated => period_began(now) + debt,
             Device::Noisy => end_of_random_pause(now),
+            Device::Even(delay) => now + delay.0,
         }))
     }
 
     fn p99(&mut self, span: Span) -> Span {
         let latencies = self.run(Load::Open, span);
         latencies[latencies.len() * 99 / 100]
+    }
+
+    /// Runs the open load for so many windows, and returns how many of them end with a limit.
+    fn paced_windows(&mut self, windows: usize) -> usize {
+        let is_paced = |_: &usize| {
+            self.run(Load::Open, Span::millis(500));
+            !self.limits().is_empty()
+        };
+        (0..windows).filter(is_paced).count()
     }
 
     fn limits(&self) -> Vec<u64> {
@@ -423,4 +435,31 @@ fn an_entry_after_a_pause_is_flushed_at_once_in_spite_of_a_limit() {
     let latencies = model.run(Load::Closed(1), Span(SERVICE.0 + STEP.0));
 
     assert_eq!((model.limits().len(), latencies), (1, vec![SERVICE]));
+}
+
+#[test]
+fn an_evenly_slow_disk_has_no_stalls_and_is_never_paced() {
+    for micros in [3_500, 4_500, 6_000, 9_000] {
+        let mut model = Model::warmed(1, Device::Even(Span::micros(micros)), Load::Open);
+
+        let paced = model.paced_windows(6);
+
+        let stalls = model.shards[0].journal.writer.pacer.stalls;
+        assert_eq!((paced, stalls), (0, 0), "{micros} us");
+    }
+}
+
+#[test]
+fn a_disk_that_becomes_evenly_slow_fails_the_trial_and_is_then_left_alone() {
+    for micros in [3_500, 6_000] {
+        let mut model = Model::warmed(1, Device::Unlimited, Load::Open);
+        model.device = Device::Even(Span::micros(micros));
+
+        let in_trial = model.paced_windows(20);
+        model.run(Load::Open, Span::seconds(52));
+        let later = model.paced_windows(44);
+
+        assert!((1..=4).contains(&in_trial), "{micros} us: {in_trial}");
+        assert_eq!(later, 0, "{micros} us");
+    }
 }

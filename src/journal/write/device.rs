@@ -275,7 +275,7 @@ impl Writer {
                 }
                 self.speed.on_done(length, began, now);
                 if length.as_usize() <= PACED_BYTES_MAX {
-                    self.pacer.on_written(began, now);
+                    self.pacer.on_written(began, now, durable);
                     self.scheduler.device.on_small_write(began, now);
                 }
                 if count == length {

@@ -9,6 +9,9 @@
 //! A virtual disk whose emulation counts against its machine's CPU quota stalls too, but its stalls
 //! only get shorter as the rate falls. So the limit falls further while they go on.
 //!
+//! A network volume can take several milliseconds for every write, at any rate. Those writes are no
+//! stalls, so a stall is measured against the fastest recent write.
+//!
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
 //! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
 //! fewer records get through. That trial holds only for its load, so a limit that starts to delay a
@@ -27,8 +30,12 @@ use thalweg_base::{Span, Ticks};
 const WINDOW: Span = Span::millis(500);
 /// Larger groups are limited by the device's bandwidth. They neither wait nor count as stalls.
 pub const PACED_BYTES_MAX: usize = 64 << 10;
-/// A write has stalled if it took this long.
+/// A write has stalled if it took this long, and this multiple of the fastest recent flushed write.
 const STALL_MIN: Span = Span::millis(3);
+const STALL_FACTOR_MIN: u64 = 3;
+/// The fastest write is remembered for one or two of these periods. They exceed `HOLD`, because a
+/// queue at a throttled device makes every write slow while no limit is tried.
+const FASTEST_PERIOD: Span = Span::seconds(30);
 /// Writes that end within this time of each other have waited for the same stall.
 const SAME_STALL: Span = Span::millis(1);
 /// A window with this many stalls is throttled.
@@ -99,6 +106,15 @@ struct Limit {
     in_a_row: usize,
 }
 
+/// The shortest times of a flushed write in the current `FASTEST_PERIOD`, and in the previous one
+/// that had a write.
+#[derive(Debug, Default)]
+struct Fastest {
+    current: Option<Span>,
+    previous: Option<Span>,
+    period_ends: Ticks,
+}
+
 /// A shard's part in the device's budget of flushes.
 #[derive(Debug, Default)]
 pub struct Budget {
@@ -121,6 +137,7 @@ pub struct Pacer {
     /// The stalled time of the previous window.
     stalled_before: Span,
     stall_ended: Ticks,
+    fastest: Fastest,
     next_write: Ticks,
     /// Stalls since the start.
     pub stalls: u64,
@@ -128,6 +145,24 @@ pub struct Pacer {
 
 fn rate_min(shards: u64) -> u64 {
     (RATE_MIN * SHARDS_UNSCALED).div_ceil(shards)
+}
+
+impl Fastest {
+    #[inline]
+    fn note(&mut self, took: Span, now: Ticks) {
+        if now >= self.period_ends {
+            self.previous = self.current.take();
+            self.period_ends = now + FASTEST_PERIOD;
+        }
+        self.current = Some(self.current.map_or(took, |it| it.min(took)));
+    }
+
+    /// Returns whether a write that took this long has stalled.
+    #[inline]
+    fn is_stall(&self, took: Span) -> bool {
+        let fastest = || self.current.into_iter().chain(self.previous).min();
+        took >= STALL_MIN && fastest().is_none_or(|it| took.0 >= STALL_FACTOR_MIN * it.0)
+    }
 }
 
 impl Window {
@@ -161,6 +196,14 @@ impl Limit {
         let tried = self.throttled.records;
         let similar = tried / LOAD_FACTOR_MAX..=tried * LOAD_FACTOR_MAX;
         100 * window.rate() >= REACHED_PERCENT * self.rate && !similar.contains(&window.records)
+    }
+
+    /// Returns whether the limit is on trial, and the stalls go on although it cannot fall further.
+    fn is_futile(self, window: Window, shards: u64) -> bool {
+        let is_at_minimum = self.in_a_row > 0 && self.rate.min(window.rate()) <= rate_min(shards);
+        let is_at_last_step = self.in_a_row == LIMIT_PERCENTS.len();
+        is_at_minimum && window.stalls >= STALLS_MIN
+            || is_at_last_step && window.is_throttled(shards)
     }
 
     /// Returns whether the limit is on trial, and has let too few records through.
@@ -237,8 +280,13 @@ impl Pacer {
 
     /// Records the completion of a small group's write, counting a stall if it was slow.
     #[inline]
-    pub fn on_written(&mut self, began: Ticks, now: Ticks) {
-        if now >= began + STALL_MIN && now >= self.stall_ended + SAME_STALL {
+    pub fn on_written(&mut self, began: Ticks, now: Ticks, is_flushed: bool) {
+        let took = now.since(began);
+        // A write that only reaches the disk's cache says nothing about the time of a flush.
+        if is_flushed {
+            self.fastest.note(took, now);
+        }
+        if self.fastest.is_stall(took) && now >= self.stall_ended + SAME_STALL {
             self.window.stalled.0 += now.since(began.max(self.stall_ended)).0;
             self.stall_ended = now;
             // A write of the last window says nothing about the limit that was set since.
@@ -272,7 +320,7 @@ impl Pacer {
         {
             limit.rate = limit.learnt;
             self.holds_until = now + HOLD;
-        } else if has_slowed || window.is_throttled(shards) && in_a_row == LIMIT_PERCENTS.len() {
+        } else if has_slowed || self.limit.is_some_and(|it| it.is_futile(window, shards)) {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
             (self.limit, self.holds_until) = (None, now);
