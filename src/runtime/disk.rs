@@ -190,6 +190,11 @@ impl DiskError {
         matches!(self.errno, 5 | 61 | 74 | 84)
     }
 
+    /// Returns true for ENOSPC and EDQUOT.
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self.errno, 28 | 122)
+    }
+
     /// Returns true for ENOENT.
     pub fn is_missing_file(&self) -> bool {
         self.errno == 2

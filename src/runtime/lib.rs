@@ -19,6 +19,7 @@ mod allocator;
 pub mod block;
 mod buffer_limits;
 pub mod checksums;
+mod copy_on_write;
 pub mod disk;
 pub mod durations;
 pub mod event;

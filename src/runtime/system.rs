@@ -389,12 +389,17 @@ pub(super) fn write_at(file: &File, data: &[u8], at: u64) -> Result<(), Errno> {
 pub(super) fn write_durably(file: &File, data: &[u8], at: u64) -> Result<(), Errno> {
     let whole = iovec(data);
     // SAFETY: the piece lies in `data`, which outlives the call.
-    let count =
-        check(unsafe { libc::pwritev2(file.as_raw_fd(), &whole, 1, at as i64, libc::RWF_DSYNC) })?;
-    if count == data.len() {
-        Ok(())
-    } else {
-        Err(libc::EIO)
+    let written =
+        check(unsafe { libc::pwritev2(file.as_raw_fd(), &whole, 1, at as i64, libc::RWF_DSYNC) });
+    match written {
+        Ok(count) if count == data.len() => Ok(()),
+        Ok(_) => Err(libc::EIO),
+        // A sandbox such as gVisor does not support per-write flags.
+        Err(libc::EOPNOTSUPP | libc::ENOSYS) => {
+            write_at(file, data, at)?;
+            file.sync_data().map_err(|error| errno_of(&error))
+        }
+        Err(errno) => Err(errno),
     }
 }
 

@@ -543,10 +543,14 @@ impl Shard {
     /// Handles the failure of this shard's journal, which leaves its partitions without a leader.
     pub(super) fn local_journal_failed(&mut self) {
         let error = self.replicas.journal.failure();
+        let remedy = match error.is_some_and(|it| it.is_out_of_space()) {
+            true => "the disk is full, so free some space, and run 'thalweg doctor'",
+            false => "check the disk (dmesg, smartctl)",
+        };
         thalweg_base::error!(
             ?error,
             "the journal of shard {} has failed: its partitions have no leader until a restart; \
-             check the disk (dmesg, smartctl)",
+             {remedy}",
             self.id
         );
 

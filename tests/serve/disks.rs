@@ -5,6 +5,7 @@
 
 use std::ffi::CString;
 use std::fs;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -107,7 +108,7 @@ fn the_demo_runs_without_direct_io_and_says_what_it_does_instead() {
     );
 }
 
-/// A small ext4 image and its mount point.
+/// A small image, by default of ext4, and its mount point.
 struct SmallDisk {
     image: PathBuf,
     point: PathBuf,
@@ -122,14 +123,15 @@ impl SmallDisk {
     }
 
     fn of_size(scratch: &Scratch, bytes: u64) -> Self {
+        Self::formatted(scratch, bytes, &["mkfs.ext4", "-q", "-F", "-m", "0"])
+    }
+
+    fn formatted(scratch: &Scratch, bytes: u64, mkfs: &[&str]) -> Self {
         let (image, point) = (scratch.path("image"), scratch.path("point"));
         let file = fs::File::create(&image).expect("an image");
         file.set_len(bytes).expect("a sparse file");
-        let mut make = Command::new("mkfs.ext4");
-        make.args(["-q", "-F", "-m", "0"]).arg(&image);
-        let made = make
-            .status()
-            .expect("mkfs.ext4 is there (package e2fsprogs)");
+        let made = Command::new(mkfs[0]).args(&mkfs[1..]).arg(&image).status();
+        let made = made.expect("tests/steps/setup.sh installs it");
         assert!(made.success(), "{made}");
         fs::create_dir(&point).expect("a mount point");
         Self { image, point }
@@ -156,6 +158,33 @@ impl SmallDisk {
     fn seen_through(&self, broker: &Broker) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", broker.pid()));
         root.join(self.point.strip_prefix("/").expect("an absolute path"))
+    }
+
+    /// Takes all free space, as another program would.
+    fn fill_from_outside(&self, broker: &Broker) {
+        let mut file = fs::File::create(self.seen_through(broker).join("other")).expect("a file");
+        for bytes in [1 << 20, 4 << 10] {
+            let piece = vec![1; bytes];
+            while file
+                .write_all(&piece)
+                .and_then(|()| file.sync_data())
+                .is_ok()
+            {}
+        }
+    }
+
+    /// Runs a shell command in the broker's mount namespace, at the mount point.
+    fn shell(&self, broker: &Broker, line: &str) -> String {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &broker.pid().to_string()]);
+        command.args(["sh", "-c", &format!("cd \"$0\" && {line}")]);
+        let output = command.arg(&self.point).output().expect("it runs");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    }
+
+    fn doctor(&self, broker: &Broker) -> String {
+        let thalweg = env!("CARGO_BIN_EXE_thalweg");
+        self.shell(broker, &format!("{thalweg} doctor --data-dir data"))
     }
 
     fn free(&self, broker: &Broker) -> u64 {
@@ -236,6 +265,115 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
         let batch = Some(batch_of(&[&number(1)]));
         (client.produce("small", 0, batch).0 == 0).then_some(())
     });
+}
+
+/// Returns whether this process can mount a file system of that kind, and reports a skip if not.
+fn can_mount(test: &str, kind: &str) -> bool {
+    if !skip::is_root(test, "mount file systems") {
+        return false;
+    }
+    let known = fs::read_to_string("/proc/filesystems").expect("procfs");
+    if !known.split_whitespace().any(|it| it == kind) {
+        skip::skipped(test, &format!("the kernel has not loaded {kind}"));
+        return false;
+    }
+    let mkfs = format!("mkfs.{kind}");
+    let has_mkfs = Command::new(&mkfs).output().is_ok();
+    if !has_mkfs {
+        skip::lacks(test, &format!("{mkfs} is not installed"));
+    }
+    has_mkfs
+}
+
+#[test]
+fn a_btrfs_disk_that_another_program_fills_is_treated_as_any_full_disk() {
+    if !can_mount("a_btrfs_disk_that_another_program_fills", "btrfs") {
+        return;
+    }
+    let scratch = Scratch::new("serve-btrfs");
+    let disk = SmallDisk::formatted(&scratch, SmallDisk::BYTES, &["mkfs.btrfs", "-q"]);
+    let mut broker = disk.start();
+    let mut client = broker.connect();
+    client.create_topic("small", 1);
+    client.create_topic("large", 1);
+    let batch = |at| Some(batch_of(&[&number(at)]));
+    assert_eq!(client.produce("small", 0, batch(0)), (0, 0));
+    let advice = disk.doctor(&broker);
+    assert!(
+        advice.contains("prepared files") && !advice.contains("fills the disk"),
+        "{advice}"
+    );
+
+    disk.fill_from_outside(&broker);
+    let (_, code) = fill(&mut client, "large");
+
+    assert_eq!(code, ErrorCode::KafkaStorageError.code());
+    assert_eq!(client.read_all("small", 0), [(0, number(0))]);
+    let delete = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic_name("large")])
+        .with_timeout_ms(10_000);
+    assert_eq!(client.call(&delete, 4).responses[0].error_code, 0);
+    fs::remove_file(disk.seen_through(&broker).join("other")).expect("ours");
+    wait_for("space", || {
+        (client.produce("small", 0, batch(1)).0 == 0).then_some(())
+    });
+    assert_eq!(broker.exit_status(), None, "{}", broker.log());
+}
+
+#[test]
+fn doctor_warns_of_shared_blocks_and_the_log_names_the_full_disk_that_fails_a_write() {
+    if !can_mount("doctor_warns_of_shared_blocks", "xfs") {
+        return;
+    }
+    let scratch = Scratch::new("serve-reflink");
+    let disk = SmallDisk::formatted(&scratch, SmallDisk::BYTES, &["mkfs.xfs", "-q"]);
+    let mut broker = disk.start();
+    let mut client = broker.connect();
+    client.create_topic("t", 1);
+    assert!(!disk.doctor(&broker).contains("share blocks"));
+
+    assert_eq!(disk.shell(&broker, "cp -a --reflink=always data copy"), "");
+    let advice = disk.doctor(&broker);
+    disk.fill_from_outside(&broker);
+    let mut producer = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+    producer.args([
+        "produce",
+        "t",
+        "--bootstrap-server",
+        &broker.address.to_string(),
+    ]);
+    system::die_with_parent(&mut producer);
+    let producer = producer.stdin(Stdio::piped()).stderr(Stdio::null()).spawn();
+    let mut producer = producer.expect("it runs");
+    let line = [&vec![b'x'; 900_000][..], b"\n"].concat();
+    (producer.stdin.take().expect("piped").write_all(&line)).expect("it reads a line");
+
+    wait_for("the broker's exit", || broker.exit_status());
+    producer
+        .kill()
+        .and_then(|()| producer.wait())
+        .expect("ours");
+    assert!(advice.contains("share blocks"), "{advice}");
+    let log = broker.log();
+    assert!(
+        log.contains("the disk is full") && !log.contains("smartctl"),
+        "{log}"
+    );
+}
+
+#[test]
+fn the_demo_measures_a_disk_in_a_sandbox_without_flags_for_single_writes() {
+    let scratch = Scratch::new("demo-sandbox");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+    command
+        .args(["demo", "--quick"])
+        .current_dir(scratch.path(""));
+    system::die_with_parent(&mut command);
+    system::refuse_call(&mut command, libc::SYS_pwritev2, libc::EOPNOTSUPP);
+
+    let output = command.stdin(Stdio::null()).output().expect("spawn failed");
+
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Runs a command, and returns its exit code and all of its output.

@@ -2,7 +2,8 @@
 //!
 //! The kernel limits reads and writes separately, and allows a burst in each 100 ms. It cannot add
 //! a volume's millisecond of latency. With cgroups v1 it does not limit the write-back of the page
-//! cache, which favours a broker that does not flush.
+//! cache, which favours a broker that does not flush. It counts a flush of the disk's cache as a
+//! further operation, which a real volume does not need.
 
 use std::fs;
 use std::io;

@@ -34,6 +34,10 @@ pub enum DirectIo {
         memory_align: u32,
         offset_align: u32,
     },
+    /// The device's sectors are larger than the journal's 4 KiB writes.
+    LargeSectors {
+        sector: ByteCount,
+    },
     Refused {
         errno: Errno,
     },
@@ -176,14 +180,18 @@ fn try_direct_io_on(name: &Path) -> std::io::Result<DirectIo> {
         Ok(file) => file,
         Err(error) => return refused(error),
     };
+    let (memory_align, offset_align) = alignment_of(name).unwrap_or((0, 0));
     let mut block = BlockPool::default().take(ALIGN_BYTES);
     let unit = ALIGN_BYTES.as_usize();
     block.spare()[..unit].fill(0);
     block.advance(unit);
     if let Err(errno) = system::write_at(&file, block.filled_bytes(), 0) {
-        return refused(std::io::Error::from_raw_os_error(errno));
+        let sector = ByteCount(offset_align.into());
+        return match errno {
+            libc::EINVAL if sector > ALIGN_BYTES => Ok(DirectIo::LargeSectors { sector }),
+            _ => refused(std::io::Error::from_raw_os_error(errno)),
+        };
     }
-    let (memory_align, offset_align) = alignment_of(name).unwrap_or((0, 0));
     Ok(DirectIo::Works {
         memory_align,
         offset_align,

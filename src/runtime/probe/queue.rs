@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::host::chosen;
+use crate::copy_on_write;
 use thalweg_base::ByteCount;
 
 /// A disk's settings from /sys/block. Unreadable ones are `None`.
@@ -46,13 +47,17 @@ pub fn queue(root: &Path, device: &str) -> QueueFinding {
     }
 }
 
-/// Counts of a directory's journal files, and of the sparse ones among them.
+/// Counts of a directory's journal files, by how their blocks are allocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PreparedFinding {
     pub files: usize,
     /// Number of sparse files, as left by some copy tools. A write into a hole adds an allocation
     /// and a file system journal commit to the flush.
     pub with_holes: usize,
+    /// Number of files that share blocks with a copy or a snapshot.
+    pub shared: usize,
+    /// Number of files that btrfs overwrites in place.
+    pub without_copy_on_write: usize,
     /// The total length of all journal files.
     pub bytes: ByteCount,
 }
@@ -63,6 +68,8 @@ impl PreparedFinding {
         Self {
             files: self.files + other.files,
             with_holes: self.with_holes + other.with_holes,
+            shared: self.shared + other.shared,
+            without_copy_on_write: self.without_copy_on_write + other.without_copy_on_write,
             bytes: ByteCount(self.bytes.0 + other.bytes.0),
         }
     }
@@ -87,6 +94,10 @@ pub fn prepared(directory: &Path) -> PreparedFinding {
         found.bytes.0 += file.len();
         // st_blocks counts 512 bytes, whatever the file system's own unit is.
         found.with_holes += usize::from(file.blocks() * 512 < file.len());
+        if let Ok(opened) = fs::File::open(entry.path()) {
+            found.shared += usize::from(copy_on_write::has_shared_blocks(&opened));
+            found.without_copy_on_write += usize::from(copy_on_write::is_disabled(&opened));
+        }
     }
     found
 }

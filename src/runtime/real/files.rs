@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
+use crate::copy_on_write;
 use crate::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::system::{self, Errno};
 use thalweg_base::limits::BACKGROUND_BYTES_MAX;
@@ -85,8 +86,12 @@ impl ShardDirectory {
             self.highest.fetch_max(file.0, Ordering::Relaxed);
         }
         let flags = libc::O_RDWR | self.flags_of(file) | if create { libc::O_CREAT } else { 0 };
-        system::open_in(&self.directory, &file.name(), flags)
-            .map_err(|error| failed("open", file, system::errno_of(&error)))
+        let opened = system::open_in(&self.directory, &file.name(), flags)
+            .map_err(|error| failed("open", file, system::errno_of(&error)))?;
+        if create {
+            copy_on_write::disable(&opened);
+        }
+        Ok(opened)
     }
 
     /// Opens an existing file without waiting for the file system. Fails if the kernel has not
@@ -144,6 +149,8 @@ impl ShardDirectory {
             while left > 0 {
                 left = truncate_step(&opened, left, self.step_bytes).map_err(fail("ftruncate"))?;
             }
+            // A restored file, or one of an older release, can get the attribute only now.
+            copy_on_write::disable(&opened);
             extend(&opened, length.0)
         };
         let written = written.map_err(|(call, errno)| failed(call, file, errno))?;

@@ -16,6 +16,10 @@ const AREA: &str = "data directory";
 const REMOTE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiofs"];
 /// File systems that store zeroes sparsely, so holes do not indicate a sparse copy.
 const SPARSE: [&str; 2] = ["btrfs", "zfs"];
+/// File systems that never overwrite a block in place.
+const ALWAYS_COPY_ON_WRITE: [&str; 2] = ["zfs", "bcachefs"];
+/// What follows if a write to a prepared file needs free space.
+const FULL_DISK_RISK: &str = "so if another program fills the disk, the journal fails";
 /// The recommended minimum of free space: a few segments per shard, plus the reserve.
 const FREE_SEGMENTS_RECOMMENDED: u64 = RESERVE_SEGMENTS + 16;
 /// Name prefixes of devices scheduled by a hypervisor or controller, even if reported as
@@ -74,7 +78,9 @@ pub fn check_shards(paths: &[PathBuf]) -> Vec<Finding> {
     let finding = |found: &str| Finding::ok(AREA, "journal files", found);
     let files = match journal_files::check(&dir) {
         Ok(None) => finding("no problems"),
-        Ok(Some(warning)) => finding(&warning).advice(["cp -a DIR BACKUP    # instead of cp -l"]),
+        Ok(Some(warning)) => {
+            finding(&warning).advice(["cp -a --reflink=never DIR BACKUP    # instead of cp -l"])
+        }
         Err(failure) => finding(&failure.message).problem([""; 0]),
     };
     disks.chain([files]).collect()
@@ -139,6 +145,11 @@ impl Volume<'_> {
             let elsewhere = ["thalweg serve --data-dir /var/lib/thalweg", disks];
             return finding(": durability depends on that server's flush").advice(elsewhere);
         }
+        if ALWAYS_COPY_ON_WRITE.contains(&kind) {
+            let why = format!(": every write needs free space, {FULL_DISK_RISK}");
+            return finding(&why)
+                .advice(["thalweg serve --data-dir DIR    # on ext4 or xfs", disks]);
+        }
         if kind == "overlay" {
             return finding(": a container's own layer, gone with the container")
                 .advice(["docker run -v thalweg-data:/data ..."]);
@@ -148,6 +159,7 @@ impl Volume<'_> {
 
     fn direct_io(&self) -> Finding {
         let finding = |found: String| Finding::ok(AREA, "direct I/O", found);
+        let buffered = "thalweg serve --allow-buffered    # slower, through the page cache";
         match self.found.direct_io {
             DirectIo::Works {
                 offset_align: 0, ..
@@ -156,6 +168,13 @@ impl Volume<'_> {
                 "works, in units of {}",
                 ByteCount(offset_align.into())
             )),
+            DirectIo::LargeSectors { sector } => finding(format!(
+                "sectors of {sector} are too large; serve does not start"
+            ))
+            .problem([
+                "thalweg serve --data-dir DIR    # with sectors of at most 4 KiB",
+                buffered,
+            ]),
             DirectIo::Refused { errno } => finding(format!(
                 "{} refuses it ({}); serve does not start",
                 self.found.file_system,
@@ -163,7 +182,7 @@ impl Volume<'_> {
             ))
             .problem([
                 "thalweg serve --data-dir ~/thalweg-data    # if that is on ext4 or xfs",
-                "thalweg serve --allow-buffered    # slower, through the page cache",
+                buffered,
             ]),
         }
     }
@@ -249,18 +268,33 @@ impl Volume<'_> {
         if files.files == 0 {
             return finding("none yet; the first start prepares some".to_owned());
         }
-        if files.with_holes == 0 || sparse {
+        let copied_on_write = match self.found.file_system.as_str() {
+            "btrfs" => files.files - files.without_copy_on_write,
+            _ => 0,
+        };
+        let (count, fault) = if files.shared > 0 {
+            let fault = format!("share blocks with a copy or a snapshot, {FULL_DISK_RISK}");
+            (files.shared, fault)
+        } else if copied_on_write > 0 {
+            (
+                copied_on_write,
+                format!("are copy-on-write, {FULL_DISK_RISK}"),
+            )
+        } else if files.with_holes > 0 && !sparse {
+            let fault = "have holes, as a sparse copy has: a write into one costs an extra flush";
+            (files.with_holes, fault.to_owned())
+        } else {
             return finding(format!("{} files, {}", files.files, files.bytes));
-        }
+        };
         let directory = self.directory.display();
-        finding(format!(
-            "{} of {} files have holes, as a sparse copy has: a write into one costs an extra \
-             flush",
-            files.with_holes, files.files
-        ))
-        .advice([format!(
-            "find {directory} -name '*.journal' -exec sh -c 'cp --sparse=never \"$1\" \
-                 \"$1.full\" && mv \"$1.full\" \"$1\"' _ {{}} \\;    # while the broker is stopped"
+        let inherit = match copied_on_write {
+            0 => String::new(),
+            _ => format!("chattr +C {directory}/shard-* && "),
+        };
+        finding(format!("{count} of {} files {fault}", files.files)).advice([format!(
+            "{inherit}find {directory} -name '*.journal' -exec sh -c 'cp --sparse=never \
+             --reflink=never \"$1\" \"$1.full\" && mv \"$1.full\" \"$1\"' _ {{}} \\;    \
+             # while the broker is stopped"
         )])
     }
 }

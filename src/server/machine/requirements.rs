@@ -116,7 +116,15 @@ fn check_data_dir(
     })?;
     all.buffered |= match found.direct_io {
         DirectIo::Works { .. } => false,
-        DirectIo::Refused { .. } if allow_buffered => true,
+        DirectIo::Refused { .. } | DirectIo::LargeSectors { .. } if allow_buffered => true,
+        DirectIo::LargeSectors { sector } => {
+            return Err(Failure::data_dir(format!(
+                "{} has sectors of {sector}, which are too large for direct writes of 4 KiB: choose \
+                 a --data-dir with sectors of at most 4 KiB, or allow slower writes through the \
+                 page cache with --allow-buffered",
+                path.display()
+            )));
+        }
         DirectIo::Refused { .. } => {
             return Err(Failure::data_dir(format!(
                 "{} is on {}, which refuses direct I/O: choose a --data-dir on a local disk with \
@@ -150,7 +158,7 @@ fn describe_device(found: &DirectoryFinding) -> String {
     let name = device.unwrap_or("no disk of its own");
     let mut parts = vec![format!("{name}, {}", found.file_system)];
     parts.push(match found.direct_io {
-        DirectIo::Refused { .. } => "no direct I/O".to_owned(),
+        DirectIo::Refused { .. } | DirectIo::LargeSectors { .. } => "no direct I/O".to_owned(),
         DirectIo::Works { offset_align, .. } if offset_align > 0 => {
             format!("direct I/O in units of {offset_align} bytes")
         }

@@ -74,6 +74,14 @@ fn without_direct_io_a_broker_does_not_start_unless_it_may_buffer() {
     let refused = directory(|found| found.direct_io = DirectIo::Refused { errno: 22 });
 
     check(&refused, Volume::direct_io, State::Problem, "--data-dir");
+    let sector = ByteCount::kib(16);
+    let large = directory(|found| found.direct_io = DirectIo::LargeSectors { sector });
+    check(
+        &large,
+        Volume::direct_io,
+        State::Problem,
+        "sectors of at most",
+    );
     check(&directory(|_| ()), Volume::direct_io, State::Ok, "");
 }
 
@@ -174,6 +182,8 @@ fn holes_in_prepared_files_get_advice_except_on_sparse_file_systems() {
     let files = PreparedFinding {
         files: 4,
         with_holes: 1,
+        shared: 0,
+        without_copy_on_write: 4,
         bytes: ByteCount::mib(512),
     };
     let directory_of = |kind: &'static str| directory(|found| found.file_system = kind.to_owned());
@@ -188,4 +198,30 @@ fn holes_in_prepared_files_get_advice_except_on_sparse_file_systems() {
         "cp --sparse=never",
     );
     verify(&checker(&directory_of("btrfs")), State::Ok, "");
+}
+
+#[test]
+fn files_in_which_a_write_needs_free_space_get_advice() {
+    let on = |kind: &'static str| directory(|found| found.file_system = kind.to_owned());
+    let prepared = |kind, shared, without_copy_on_write| {
+        let files = PreparedFinding {
+            files: 4,
+            shared,
+            without_copy_on_write,
+            ..PreparedFinding::default()
+        };
+        let (directory, found) = (Path::new("/data/thalweg"), &on(kind));
+        Volume { directory, found }.prepared(files)
+    };
+
+    check(
+        &on("zfs"),
+        Volume::file_system,
+        State::Advice,
+        "ext4 or xfs",
+    );
+    verify(&prepared("xfs", 0, 0), State::Ok, "");
+    verify(&prepared("xfs", 1, 0), State::Advice, "--reflink=never");
+    verify(&prepared("btrfs", 0, 4), State::Ok, "");
+    verify(&prepared("btrfs", 0, 3), State::Advice, "chattr +C");
 }

@@ -20,6 +20,7 @@ const DAMAGED_MAX: usize = 1_000;
 
 const REPLACE_DISK: &str = "Check the device (dmesg, smartctl), and restart the node. If the disk \
     is broken, follow 'Replace a disk' in the manual.";
+const FREE_SPACE: &str = "Free some space, run 'thalweg doctor', and restart the node.";
 const TEST_STORE: &str = "If that lasts, 'thalweg doctor' tests the store.";
 const MORE_MEMORY: &str = "Its log names the limit. Reuse producers, delete old records, or \
     restart the node with a higher memory limit.";
@@ -79,7 +80,11 @@ impl FaultMonitor {
 impl ReplicaManager {
     pub(super) fn faults(&mut self, query: FaultQuery, now: Ticks) -> ShardFaults {
         let (mut faults, monitor) = (Vec::new(), &mut self.fault_monitor);
-        if self.failed {
+        let failure = self.journal.failure();
+        if failure.is_some_and(|it| it.is_out_of_space()) {
+            let message = "has a full disk, on which a write has failed";
+            faults.push(Fault::new("failed_disk", message, FREE_SPACE));
+        } else if self.failed {
             faults.push(Fault::new("failed_disk", "has a failed disk", REPLACE_DISK));
         } else if monitor.is_hung(&self.journal, now) {
             let message = "has a disk that completes no writes";

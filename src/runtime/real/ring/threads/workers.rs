@@ -196,16 +196,9 @@ fn execute(transfer: Transfer) -> Result<usize, Errno> {
 }
 
 fn write(file: &File, data: &[u8], at: u64, durable: bool) -> Result<(), Errno> {
-    if !durable {
-        return system::write_at(file, data, at);
-    }
-    match system::write_durably(file, data, at) {
-        // A sandbox may not support per-write flags.
-        Err(libc::EOPNOTSUPP | libc::ENOSYS) => {
-            system::write_at(file, data, at)?;
-            flush(file)
-        }
-        other => other,
+    match durable {
+        true => system::write_durably(file, data, at),
+        false => system::write_at(file, data, at),
     }
 }
 
