@@ -99,7 +99,7 @@ pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
 pub use safeguards::Safeguards;
-pub use tiers::{LoadedPartitions, TierCommand, Tiers, enables_tiering};
+pub use tiers::{LoadedPartitions, StartChange, TierCommand, Tiers, enables_tiering};
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;
 

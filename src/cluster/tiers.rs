@@ -1,5 +1,6 @@
 //! The metadata of tiered storage: which topics are tiered, the name by which nodes recognise the
-//! bucket, the prefixes that are to be deleted, and the partitions whose start the bucket has.
+//! bucket, the prefixes that are to be deleted, the partitions whose start the bucket has, and the
+//! offsets up to which clients have deleted records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::topic::{INTERNAL_TOPICS, Topic};
-use thalweg_log::{ConfigError, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId, TopicConfig};
+use thalweg_log::{ConfigError, LeaderEpoch, Offset, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId, TopicConfig};
 
 const POLICY: &str = "cleanup.policy";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
@@ -27,6 +29,19 @@ pub struct Tiers {
     /// The bucket has had their log start since, so an empty listing is a wrong one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     loaded: BTreeMap<TierId, BTreeSet<u32>>,
+    /// For each topic, the noted starts of its partitions: see `Metadata::noted_start`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    starts: BTreeMap<TierId, BTreeMap<u32, i64>>,
+}
+
+/// A leader's change of a partition's noted start. A delayed one has no effect: it applies only in
+/// that leader epoch, and only while the noted start is `from`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartChange {
+    pub partition: u32,
+    pub epoch: LeaderEpoch,
+    pub from: i64,
+    pub to: i64,
 }
 
 /// Partitions of a tiered topic that their leaders have loaded.
@@ -47,6 +62,8 @@ pub enum TierCommand {
     RemoveTombstone(TierId),
     /// Adds to `Tiers::loaded`.
     NoteLoaded(LoadedPartitions),
+    /// Needs `MetadataVersion::Release0_7`.
+    NoteStarts { id: TierId, changes: Vec<StartChange> },
 }
 
 impl Tiers {
@@ -90,8 +107,32 @@ impl Metadata {
             || (self.tiers.loaded.get(&id)).is_some_and(|it| it.contains(&partition))
     }
 
+    /// Returns the offset below which clients have deleted the records of a tiered partition.
+    /// Unlike a marker in the bucket, it does not depend on a listing.
+    pub fn noted_start(&self, id: TierId, partition: u32) -> Offset {
+        let start = self.tiers.starts.get(&id).and_then(|it| it.get(&partition));
+        Offset(start.copied().unwrap_or(0))
+    }
+
+    fn decide_starts(&self, id: TierId, changes: &[StartChange]) -> Result<ChangeKind, Refusal> {
+        let epoch_of = |partition| {
+            let (_, epoch) = self.leader_of(self.tiered_topic(id)?.partition(partition)?)?;
+            Some(epoch)
+        };
+        let applies = |it: &StartChange| {
+            epoch_of(it.partition) == Some(it.epoch)
+                && self.noted_start(id, it.partition) == Offset(it.from)
+        };
+        let changes = Vec::from_iter(changes.iter().copied().filter(applies));
+        if changes.is_empty() || self.has_node_below(MetadataVersion::Release0_7) {
+            return Err(Refusal::Unchanged);
+        }
+        Ok(ChangeKind::Tier(TierCommand::NoteStarts { id, changes }))
+    }
+
     pub(super) fn decide_tier(&self, command: &TierCommand) -> Result<ChangeKind, Refusal> {
         let has_effect = match command {
+            TierCommand::NoteStarts { id, changes } => return self.decide_starts(*id, changes),
             TierCommand::SetIdentity(_) => {
                 self.tiers.identity.is_none() && self.has_tiered_topics()
             }
@@ -110,6 +151,10 @@ impl Metadata {
                 let loaded = self.tiers.loaded.entry(it.id).or_default();
                 loaded.extend(&it.partitions);
             }
+            TierCommand::NoteStarts { id, changes } => {
+                let starts = self.tiers.starts.entry(*id).or_default();
+                starts.extend(changes.iter().map(|it| (it.partition, it.to)));
+            }
             TierCommand::RemoveTombstone(id) => {
                 self.tiers.tombstones.remove(id);
                 if self.tiers.tombstones.is_empty() && !self.has_tiered_topics() {
@@ -125,6 +170,7 @@ impl Metadata {
         if let Some(former) = id_of(before).filter(|it| Some(*it) != id_of(after)) {
             self.tiered_topics.remove(&former);
             self.tiers.loaded.remove(&former);
+            self.tiers.starts.remove(&former);
             if self.tiers.identity.is_some() {
                 self.tiers.tombstones.insert(former);
             }
@@ -271,6 +317,29 @@ mod tests {
         assert_eq!(is_known, [true, false]);
         alter(&mut world, 1, &[(DELETE_ON_DISABLE, "true")]).expect("it may be disabled");
         assert!(world.metadata.tiers.loaded.is_empty());
+    }
+
+    #[test]
+    fn a_start_is_noted_only_by_the_present_leader_and_from_its_present_value() {
+        let mut world = world();
+        alter(&mut world, 1, &[ENABLE, DELETE]).expect("it may be tiered");
+        let topic = world.metadata.tiered_topic(id(1)).expect("it has that id");
+        let leader = world.metadata.leader_of(topic.partition(0).expect("one"));
+        let (_, epoch) = leader.expect("its nodes run");
+        let mut note = |epoch, from, to| {
+            let changes = vec![StartChange { partition: 0, epoch, from, to }];
+            let command = Command::Tier(TierCommand::NoteStarts { id: id(1), changes });
+            _ = apply(&mut world, &command);
+            world.metadata.noted_start(id(1), 0).0
+        };
+
+        assert_eq!(note(LeaderEpoch(epoch.0 - 1), 0, 5), 0);
+        assert_eq!(note(epoch, 0, 5), 5);
+        assert_eq!(note(epoch, 5, 9), 9);
+        assert_eq!(note(epoch, 0, 5), 9);
+
+        alter(&mut world, 1, &[(DELETE_ON_DISABLE, "true")]).expect("it may be disabled");
+        assert!(world.metadata.tiers.starts.is_empty());
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Rules 4 and 5: to delete records, the leader stores a start marker, trims its log, and waits for
-//! the commit. Only then does it respond, and delete the objects below the marker.
+//! the commit. Only then does it delete the objects below the marker, and go on to rule 9.
 //!
 //! The commit is needed even if the local start stays. A deposed leader cannot commit, so it never
 //! deletes an object that its successor serves, and never acknowledges a marker that its successor
@@ -15,6 +15,7 @@ use super::key::{Object, StartMarker};
 use super::load::Load;
 use super::loaded::{Loaded, put_marker};
 use super::moves::JOURNAL_RETRY_WAIT;
+use super::starts::Unnoted;
 use super::store::{Kind, Purpose};
 use super::tiering::{Context, Output, Tiering, state_of};
 use super::writes::Write;
@@ -29,7 +30,7 @@ use thalweg_wire::abandon::Abandon;
 /// How long a decision of retention waits for its marker. The next check decides again.
 const EXPIRY_WAIT_MAX: Span = Span::seconds(10);
 /// How often the waiting requests are checked for their deadline and their leadership.
-const REQUEST_CHECK_INTERVAL: Span = Span::millis(250);
+pub(super) const REQUEST_CHECK_INTERVAL: Span = Span::millis(250);
 
 /// The caller's id for a deletion that a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -346,7 +347,7 @@ impl Tiering {
         loaded.deletion.take()
     }
 
-    /// Finishes the requests that `marker` serves.
+    /// Finishes the requests that `marker` serves. Those of clients then wait for their note.
     fn finish_deletion(
         &mut self,
         stream: StreamId,
@@ -362,8 +363,17 @@ impl Tiering {
             Cause::Abandon(..) => result.is_err(),
         };
         for request in partition.deletions.extract_if(.., is_served) {
-            request.finish(result.map(|()| start), &mut self.output);
+            match request.cause {
+                Cause::Client(ticket) if result.is_ok() => self.starts.await_note(Unnoted {
+                    leadership: partition.leadership,
+                    ticket,
+                    end: request.end,
+                    until: request.until,
+                }),
+                _ => request.finish(result.map(|()| start), &mut self.output),
+            }
         }
         self.delete_abandoned(stream);
+        self.wake();
     }
 }

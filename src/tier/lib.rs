@@ -21,6 +21,8 @@
 //! 7. `writes`: a PUT counts only once the object has been read from the cluster's bucket.
 //! 8. `conflicts`: a leader outranks no object whose records its log lacks, unless an operator has
 //!    abandoned it. A restored node writes nothing until an operator allows that.
+//! 9. `starts`: a client's deletion is acknowledged once the metadata has its end, which no listing
+//!    can lack or outrank.
 //!
 //! `Tiering` does no I/O. Start reading at `Tiering::step`, and for readers at `Tiering::fetch`.
 
@@ -44,6 +46,7 @@ mod deletion;
 mod moves;
 mod pace;
 mod retention;
+mod starts;
 mod tombstones;
 mod uploads;
 

@@ -80,8 +80,13 @@ impl Loaded {
         format!("{}-{}", self.topic, self.partition)
     }
 
-    /// Adopts a confirmed listing.
-    pub fn apply(&mut self, listing: Listing, log_end: Offset, now: Ticks) {
+    /// Adopts a confirmed listing, whose log starts no earlier than at `noted_start`.
+    pub fn apply(&mut self, mut listing: Listing, noted_start: Offset, log_end: Offset, now: Ticks) {
+        let (end, rank) = (noted_start.min(listing.index.end()), listing.rank);
+        if end > listing.index.start() {
+            listing.index.add_marker(StartMarker { end, rank });
+            listing.uncovered = listing.index.uncovered().count();
+        }
         let (start, is_first) = (listing.index.start(), self.listed.1 == Span(0));
         if is_first && listing.index.is_start_inferred() {
             thalweg_base::info!(

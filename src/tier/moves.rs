@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::builder::ObjectBuilder;
 use super::load::awaits_note;
+use super::starts::has_lost_noted_start;
 use super::pace::BuildPace;
 use super::retention::local_bytes_in;
 use super::tiering::{Context, RemotePartition, Tiering, state_of};
@@ -131,7 +132,8 @@ impl Tiering {
             }
             // The next retention check queues it again.
             let loaded = partition.loaded();
-            if loaded.is_some_and(|it| awaits_note(context.metadata, leadership.id, it)) {
+            let (metadata, id) = (context.metadata, leadership.id);
+            if loaded.is_some_and(|it| awaits_note(metadata, id, it) || has_lost_noted_start(metadata, id, it)) {
                 continue;
             }
             let failures = partition.failed_uploads;

@@ -115,6 +115,7 @@ impl Tiering {
         self.tick_tombstones(context);
         self.output.commands.extend(self.identity.pending_command());
         (self.output.commands).extend(self.loads.take_notes(context.metadata));
+        self.output.commands.extend(self.starts.take_commands());
         // A shard without tiered partitions is spared the further turn.
         if !self.partitions.is_empty() || self.settings.probes_store || self.charged_bytes > 0 {
             self.wake();
@@ -161,6 +162,7 @@ impl Tiering {
         };
         if !self.settings.is_read_only {
             (self.loads).note(partition.leadership.id, loaded, context.metadata);
+            (self.starts).lower_if_lost(partition.leadership, loaded, context.metadata);
         }
         let unreadable = loaded.unreadable.values().filter(|it| it.is_certain);
         totals.status.missing_ranges += (loaded.uncovered + unreadable.count()) as u64;

@@ -10,6 +10,7 @@ use super::load::{Attempts, Load, Loads};
 use super::loaded::Loaded;
 use super::moves::Moves;
 use super::retention::DueMove;
+use super::starts::Starts;
 use super::status::Survey;
 use super::store::{Completion, Kind, Purpose, Store};
 use super::tombstones::Tombstones;
@@ -105,6 +106,7 @@ pub struct Tiering {
     pub(super) writes: Writes,
     pub(super) moves: Moves,
     pub(super) deletions: Deletions,
+    pub(super) starts: Starts,
     pub(super) tombstones: Tombstones,
     pub(super) downloads: Downloads,
     pub(super) survey: Survey,
@@ -162,6 +164,7 @@ impl Tiering {
             writes: Writes::new(),
             moves: Moves::default(),
             deletions: Deletions::default(),
+            starts: Starts::default(),
             tombstones: Tombstones::default(),
             downloads: Downloads::new(share),
             survey: Survey::default(),
@@ -177,6 +180,7 @@ impl Tiering {
         self.advance_writes(context);
         self.advance_comparisons(context);
         self.advance_deletions(context);
+        self.advance_starts(context);
         self.advance_moves(context);
         self.advance_downloads(context);
         self.advance_loads(context);

@@ -1,6 +1,8 @@
 //! Scripts in which the store lacks objects, is another one, or has records that the log lacks.
 
 use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, TIERED, TOPIC, World, delete_records_of};
+use simulator::broker::create_topic_request;
+use simulator::cluster::node_id;
 use thalweg_base::Span;
 use thalweg_runtime::sim::Bucket;
 use thalweg_tier::Object;
@@ -187,6 +189,70 @@ fn an_operator_gives_up_a_lost_bucket() {
     assert_eq!(world.offset(FIRST, EARLIEST), 50);
     assert_eq!(world.read(FIRST, 50).len(), 5);
     assert_eq!(dry_run(&mut world, Abandoned::Missing), 0);
+}
+
+/// The leader sees only the first generation, so the hidden objects outrank its marker.
+pub fn a_deletion_while_the_newest_objects_are_hidden() {
+    for nodes in [1, 3] {
+        let mut world = World::with_remote_records(51, nodes, 20);
+        let first = world.bucket.objects().clone();
+        for _ in 0..2 {
+            world.restart();
+            world.write(FIRST, 20);
+            world.until_moved(FIRST);
+        }
+        world.hide(|key| !first.contains_key(key));
+        world.restart();
+        assert_eq!(world.delete_records(FIRST, 60), 60);
+
+        world.reveal();
+        world.restart();
+
+        assert_eq!(world.offset(FIRST, EARLIEST), 60, "the deletion is undone");
+        world.until("the objects are deleted", |it| it.data_objects(FIRST).is_empty());
+        world.hide(|_| true);
+        world.restart();
+        assert_eq!(world.offset(FIRST, EARLIEST), 60, "it needs its marker");
+    }
+}
+
+#[test]
+fn deleted_records_do_not_return_with_their_objects() {
+    a_deletion_while_the_newest_objects_are_hidden();
+}
+
+/// An unclean election makes the log end below the noted start, so new records get deleted offsets.
+pub fn offsets_below_the_noted_start_are_used_again() {
+    let mut world = World::start(52, 3);
+    let unclean = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
+    let mut request = create_topic_request(TOPIC, 1, &[&TIERED[..], &unclean].concat());
+    request.topics[0].replication_factor = 2;
+    assert_eq!(world.cluster.call(0, &request, 7).topics[0].error_code, 0);
+    world.write(FIRST, 10);
+    world.until_moved(FIRST);
+    let leader = world.leader(FIRST).expect("all nodes run");
+    let metadata = world.cluster.metadata(leader).expect("it runs");
+    let location = metadata.topic(TOPIC).and_then(|it| it.partition(0)).expect("it exists");
+    let is_follower = |node: &usize| *node != leader && metadata.holds(node_id(*node), location);
+    let outdated = (0..3).find(is_follower).expect("there are two replicas");
+    world.cluster.kill(outdated);
+    world.write(FIRST, 40);
+    assert_eq!(world.delete_records(FIRST, 50), 50);
+    world.cluster.kill(leader);
+    world.boot(outdated);
+    assert_eq!(world.abandon(FIRST, Abandoned::Conflicting), 50);
+
+    world.write(FIRST, 20);
+    world.until_moved(FIRST);
+    world.restart();
+
+    assert_eq!(world.offset(FIRST, EARLIEST), 10, "records are lost");
+    assert_eq!(world.read(FIRST, 10).len(), 20);
+}
+
+#[test]
+fn a_deletion_in_a_lost_history_deletes_no_new_records() {
+    offsets_below_the_noted_start_are_used_again();
 }
 
 pub fn a_store_that_is_swapped_under_the_leader() {

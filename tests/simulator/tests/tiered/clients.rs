@@ -18,6 +18,8 @@ pub struct Clients {
     /// Each reader's channel and next offset. The first follows the end, and the others seek.
     readers: Vec<(ClientChannel, i64)>,
     searcher: (ClientChannel, i64),
+    /// `Ledger::deleted_end` when the search in flight was sent.
+    deleted_before_search: i64,
     deleter: (ClientChannel, i64),
     /// Whether a deletion was acknowledged in the last step.
     pub has_deleted: bool,
@@ -53,6 +55,7 @@ impl Clients {
             written: 0,
             readers: (0..3).map(|_| (channel(), 0)).collect(),
             searcher: (channel(), EARLIEST),
+            deleted_before_search: 0,
             deleter: (channel(), 0),
             has_deleted: false,
             random,
@@ -167,7 +170,10 @@ impl Clients {
         if !has_leader(channel, ledger, world) {
             return;
         }
-        let request = || list_offsets_of(ledger.place, *time);
+        let request = || {
+            self.deleted_before_search = ledger.deleted_end;
+            list_offsets_of(ledger.place, *time)
+        };
         let RequestState::Received(response) = channel.poll_request(&mut world.cluster, request, 9)
         else {
             return;
@@ -178,6 +184,10 @@ impl Clients {
         }
         if *time == EARLIEST {
             assert!(found.offset >= 0, "an unknown log start is returned");
+            // In a cluster, a deposed leader may respond.
+            if world.cluster.nodes == 1 {
+                ledger.check_deleted(found.offset, self.deleted_before_search);
+            }
             ledger.check_start(found.offset, now_ms);
         } else if found.offset >= 0 {
             let start = ledger.start_max(now_ms);
@@ -222,7 +232,11 @@ impl Clients {
         {
             assert!(result.low_watermark >= *end, "{result:?} for {end}");
             ledger.check_start(result.low_watermark, world.now_ms());
-            // Objects that the leader could not see may outrank its marker when they return.
+            // Records that were deleted before the tiering count as missing without their marker.
+            if !ledger.is_being_tiered {
+                ledger.deleted_end = ledger.deleted_end.max(*end);
+            }
+            // Beyond `end`, the log start is that of a listing, which may lack objects.
             if !ledger.has_met_lies {
                 ledger.acked_start = ledger.acked_start.max(result.low_watermark);
             }

@@ -34,7 +34,9 @@ pub struct Ledger {
     pub entries: BTreeMap<i64, Entry>,
     /// The highest offset up to which a deletion was requested.
     pub requested_start: i64,
-    /// The highest log start offset that a deletion has returned.
+    /// The highest offset up to which a deletion was acknowledged, whatever the store has shown.
+    pub deleted_end: i64,
+    /// The highest log start offset that a deletion has returned while the store showed the truth.
     pub acked_start: i64,
     /// Whether the topic is being tiered beside faults. Two failovers may then make deleted offsets
     /// count as missing until the next DeleteRecords, as the manual says.
@@ -52,6 +54,7 @@ impl Ledger {
             retention,
             entries: BTreeMap::new(),
             requested_start: 0,
+            deleted_end: 0,
             acked_start: 0,
             is_being_tiered: false,
             has_met_lies: false,
@@ -119,6 +122,14 @@ impl Ledger {
         assert!(
             start <= limit,
             "{:?}: records are lost: the log starts at {start}, and not by {limit}",
+            self.place
+        );
+    }
+
+    pub fn check_deleted(&self, start: i64, deleted_end: i64) {
+        assert!(
+            start >= deleted_end,
+            "{:?}: a deletion up to {deleted_end} is undone, and the log starts at {start}",
             self.place
         );
     }

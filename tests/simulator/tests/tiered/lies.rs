@@ -60,6 +60,12 @@ impl Run {
                 self.end_lies();
                 return Some("the store shows the truth");
             }
+            // The next leader takes its rank and its log start from what is left.
+            9 if world.cluster.is_up(node) => {
+                world.hide(|_| true);
+                world.cluster.kill(node);
+                "the store hides all objects, and the node is killed"
+            }
             _ => return None,
         };
         (self.clients.iter_mut()).for_each(|it| it.ledger.has_met_lies = true);

@@ -21,6 +21,7 @@ fn random_runs_notice_planted_bugs() {
         "a failed upload is trimmed",
         "records are deleted without a marker",
         "a leader lists once",
+        "a start is not noted",
     ] {
         let _planted = plant(bug);
         let found = (0..30).find_map(|seed| failure(|| Run::new(seed).run()));
@@ -104,6 +105,16 @@ fn scripts_notice_an_absence_that_is_taken_for_proof() {
             "a marker confirms the listed start",
             absence::a_start_that_is_inferred_wrongly,
             "return",
+        ),
+        (
+            "a start is not noted",
+            absence::a_deletion_while_the_newest_objects_are_hidden,
+            "undone",
+        ),
+        (
+            "a lost start stays noted",
+            absence::offsets_below_the_noted_start_are_used_again,
+            "lost",
         ),
         (
             "any store may take a write",

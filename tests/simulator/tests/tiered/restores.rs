@@ -106,7 +106,7 @@ impl Run {
             ledger.abandoned_start = ledger.start_max(now_ms).min(end);
             ledger.entries.retain(|offset, _| *offset < end);
             ledger.requested_start = ledger.requested_start.min(ledger.end());
-            ledger.acked_start = 0;
+            (ledger.acked_start, ledger.deleted_end) = (0, 0);
         }
         self.transactor = Transactor::new(Random::with_seed(self.random.next_u64()), false);
         self.log_event("the disks are restored");

@@ -148,11 +148,7 @@ fn verify_partition(world: &mut World, ledger: &mut Ledger, random: &mut Random)
         world.delete_records(place, ledger.requested_start);
     }
     let (mut start, end) = (world.offset(place, EARLIEST), world.offset(place, LATEST));
-    assert!(
-        start >= ledger.acked_start,
-        "{place:?}: a deletion up to {} is undone, and the log starts at {start}",
-        ledger.acked_start
-    );
+    ledger.check_deleted(start, ledger.acked_start.max(ledger.deleted_end));
     let mut offset = start;
     let deadline = world.cluster.net.now() + Span::seconds(300);
     while offset < end {
