@@ -183,6 +183,31 @@ impl Tiering {
         }
     }
 
+    /// Returns how many of the partitions that this shard leads have remote records and no listing,
+    /// and requests those listings. Also updates what `holds` says about the others.
+    ///
+    /// A check of the cluster's health calls this, because the last pass may be older than a
+    /// leadership or its listing.
+    pub fn count_unlisted(&mut self, log: &mut Partitions, now: Ticks) -> usize {
+        let (mut unlisted, mut missing, mut conflict) = (0, None, None);
+        for stream in log.tiered_from(StreamId(0), usize::MAX) {
+            if !self.lead(stream, log) {
+                continue;
+            }
+            let partition = &self.partitions[&stream];
+            if let Some(loaded) = partition.loaded() {
+                missing = missing.or_else(|| describe_missing(loaded));
+                conflict = conflict.or_else(|| describe_conflict(loaded));
+            } else if partition.local_start > Offset(0) {
+                unlisted += 1;
+                self.request_load(stream, false, now);
+            }
+        }
+        let totals = &mut self.survey.finished;
+        (totals.missing, totals.conflict) = (missing, conflict);
+        unlisted
+    }
+
     /// Returns the metrics. The gauges are those of the last pass.
     pub fn status(&self) -> Status {
         Status {

@@ -98,6 +98,7 @@ impl ReplicaManager {
             true => monitor.standalone_damage(&mut self.journal),
             false => self.tracked_damage(),
         };
+        let unlisted = self.tiering.count_unlisted(&mut self.partitions, now);
         // These only delay uploads or deletes. With any other hold, some request fails.
         let mut holds = self.tiering.holds(now);
         holds.retain(|hold, _| !matches!(hold, Hold::IndexMemory | Hold::Records | Hold::Deletes));
@@ -106,6 +107,10 @@ impl ReplicaManager {
             // A rolling restart must not go on before a wrong URL or credential has shown.
             let message = "has not reached the object store yet";
             faults.push(Fault::new("remote_store_unverified", message, TEST_STORE));
+        }
+        if unlisted > 0 && !holds.contains_key(&Hold::Store) {
+            let message = "has not listed the objects of some tiered partitions yet";
+            faults.push(Fault::new("remote_unlisted", message, TEST_STORE));
         }
         let fault = |(hold, text): (Hold, String)| {
             let message = match hold {

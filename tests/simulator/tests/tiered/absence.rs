@@ -1,6 +1,7 @@
 //! Scripts in which the store lacks objects, is another one, or has records that the log lacks.
 
 use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, TIERED, TOPIC, World, delete_records_of};
+use bytes::Bytes;
 use simulator::broker::create_topic_request;
 use simulator::cluster::node_id;
 use thalweg_base::Span;
@@ -8,6 +9,9 @@ use thalweg_runtime::sim::Bucket;
 use thalweg_tier::Object;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::abandon::{Abandon, Abandoned};
+use thalweg_wire::codes::DISK_USE;
+use thalweg_wire::disk_use::DiskReport;
+use thalweg_wire::messages::DescribeLogDirsRequest;
 
 const CORRUPT: i16 = ErrorCode::CorruptMessage.code();
 
@@ -46,6 +50,52 @@ pub fn a_bucket_that_lacks_a_partition() {
 #[test]
 fn absent_objects_are_reported_and_return_without_a_restart() {
     a_bucket_that_lacks_a_partition();
+}
+
+/// Returns the messages of the faults that the nodes report to `thalweg cluster status`.
+fn faults(world: &mut World) -> Vec<String> {
+    let request =
+        DescribeLogDirsRequest::default().with_unknown_tagged_field(DISK_USE, Bytes::new());
+    let of_node = |node| {
+        let response = world.cluster.call(node, &request, 4);
+        let report = serde_json::from_slice(&response.unknown_tagged_fields[&DISK_USE]);
+        let report: DiskReport = report.expect("a report");
+        report.faults.into_iter().map(|it| it.message)
+    };
+    Vec::from_iter((0..3).flat_map(of_node))
+}
+
+#[test]
+fn a_restarted_cluster_is_not_healthy_before_its_listings_have_shown_the_objects() {
+    let mut world = World::with_remote_records(53, 3, 20);
+    world.hide(|_| true);
+    world.set_all_store_faults(|it| it.latency = (Span::millis(300), Span::millis(300)));
+
+    world.restart();
+
+    let mut seen = Vec::new();
+    world.until("the missing objects are reported", |world| {
+        let faults = faults(world);
+        assert!(!faults.is_empty(), "healthy after {seen:?}");
+        seen.extend(faults);
+        seen.iter().any(|it| it.contains("lacks records"))
+    });
+    assert!(seen.iter().any(|it| it.contains("has not listed")));
+}
+
+#[test]
+fn a_rolling_restart_does_not_wait_for_the_periodic_listing() {
+    let mut world = World::with_remote_records(54, 3, 20);
+    for node in 0..3 {
+        world.cluster.stop(node);
+        world.settle();
+        let began = world.cluster.net.now();
+
+        world.until("it is healthy", |it| faults(it).is_empty());
+
+        let waited = world.cluster.net.now().since(began);
+        assert!(waited < Span::seconds(1), "{waited:?}");
+    }
 }
 
 /// Returns a world whose topic was tiered after its creation, and after the deletion of `deleted`
