@@ -12,7 +12,10 @@ use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::metadata_version::MetadataVersion;
 use super::topic::{INTERNAL_TOPICS, Topic};
-use thalweg_log::{ConfigError, LeaderEpoch, Offset, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId, TopicConfig};
+use thalweg_log::{
+    ConfigError, LeaderEpoch, Offset, Overrides, REMOTE_STORAGE_ENABLE, TIER_ID, TierId,
+    TopicConfig,
+};
 
 const POLICY: &str = "cleanup.policy";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
@@ -63,7 +66,10 @@ pub enum TierCommand {
     /// Adds to `Tiers::loaded`.
     NoteLoaded(LoadedPartitions),
     /// Needs `MetadataVersion::Release0_7`.
-    NoteStarts { id: TierId, changes: Vec<StartChange> },
+    NoteStarts {
+        id: TierId,
+        changes: Vec<StartChange>,
+    },
 }
 
 impl Tiers {
@@ -327,7 +333,12 @@ mod tests {
         let leader = world.metadata.leader_of(topic.partition(0).expect("one"));
         let (_, epoch) = leader.expect("its nodes run");
         let mut note = |epoch, from, to| {
-            let changes = vec![StartChange { partition: 0, epoch, from, to }];
+            let changes = vec![StartChange {
+                partition: 0,
+                epoch,
+                from,
+                to,
+            }];
             let command = Command::Tier(TierCommand::NoteStarts { id: id(1), changes });
             _ = apply(&mut world, &command);
             world.metadata.noted_start(id(1), 0).0

@@ -3,9 +3,13 @@
 //! Missing records are deleted like any others. Conflicting objects are deleted after a commit of
 //! the log start, which one of their markers may have decided. No object of another history is
 //! left then, which a listing that lacks the newer ones could bring back.
+//!
+//! A request has the end that its dry run has reported. More may be missing by now, so the leader
+//! refuses it if the records that it would give up end later.
 
 use super::deletion::{Cause, DeletionRequest, DeletionTicket};
 use super::load::Load;
+use super::loaded::Loaded;
 use super::tiering::{RemotePartition, Tiering, state_of};
 use thalweg_base::Ticks;
 use thalweg_journal::StreamId;
@@ -16,16 +20,19 @@ impl RemotePartition {
     /// Returns whether an operator waits for the deletion of the conflicting objects, and that may
     /// begin.
     pub fn abandons_conflicts(&self) -> bool {
-        let is_ready = self.loaded().is_some_and(|it| {
-            it.abandoned_objects == 0 && it.conflicts.are_known() && it.conflicts.end().is_some()
-        });
-        is_ready && self.deletions.iter().any(is_of_conflicts)
+        let is_ready = |it: &&Loaded| it.abandoned_objects == 0 && it.conflicts.are_known();
+        let end = self
+            .loaded()
+            .filter(is_ready)
+            .and_then(|it| it.conflicts.end());
+        end.is_some_and(|end| self.deletions.iter().any(|it| allows_conflicts(it, end)))
     }
 }
 
-fn is_of_conflicts(request: &DeletionRequest) -> bool {
-    let deletes = |it: Abandon| it.what == Abandoned::Conflicting && !it.is_dry_run;
-    matches!(request.cause, Cause::Abandon(_, it) if deletes(it))
+/// Returns whether `request` gives up conflicting objects up to `end`.
+fn allows_conflicts(request: &DeletionRequest, end: Offset) -> bool {
+    let allows = |it: Abandon| it.what == Abandoned::Conflicting && it.end_max >= Some(end.0);
+    matches!(request.cause, Cause::Abandon(_, it) if allows(it))
 }
 
 impl Tiering {
@@ -41,7 +48,7 @@ impl Tiering {
         log: &mut Partitions,
         now: Ticks,
     ) -> Result<DeletionTicket, LogError> {
-        if self.settings.is_read_only && !abandon.is_dry_run {
+        if self.settings.is_read_only && !abandon.is_dry_run() {
             return Err(LogError::RemoteReadOnly);
         }
         let cause = |ticket| Cause::Abandon(ticket, abandon);
@@ -51,8 +58,8 @@ impl Tiering {
         Ok(ticket)
     }
 
-    /// Finishes the dry runs of a validated partition and the requests that find nothing to give
-    /// up, and turns those for missing records into deletions.
+    /// Finishes the dry runs of a validated partition and the requests that find nothing or too
+    /// much to give up, and turns those for missing records into deletions.
     pub(super) fn answer_abandons(&mut self, stream: StreamId) {
         let partition = state_of(&mut self.partitions, stream);
         let is_listed = matches!(partition.load, Load::Idle);
@@ -70,10 +77,18 @@ impl Tiering {
                 Abandoned::Conflicting if loaded.conflicts.are_known() => loaded.conflicts.end(),
                 Abandoned::Conflicting => return true,
             };
-            let Some(end) = end.filter(|_| !abandon.is_dry_run) else {
+            let Some(end) = end.filter(|_| !abandon.is_dry_run()) else {
                 request.finish(Ok(end.unwrap_or_default()), &mut self.output);
                 return false;
             };
+            if abandon.end_max < Some(end.0) {
+                let start = loaded.index.start();
+                request.finish(
+                    Err(LogError::OffsetOutOfRange { start, end }),
+                    &mut self.output,
+                );
+                return false;
+            }
             if abandon.what == Abandoned::Missing {
                 (request.end, request.cause) = (end, Cause::Client(ticket));
             }
@@ -116,7 +131,10 @@ impl Tiering {
             return;
         }
         let end = loaded.conflicts.end().unwrap_or_default();
-        for request in partition.deletions.extract_if(.., |it| is_of_conflicts(it)) {
+        for request in partition
+            .deletions
+            .extract_if(.., |it| allows_conflicts(it, end))
+        {
             request.finish(Ok(end), &mut self.output);
         }
         // The next leadership begins without what this one knows about those objects.

@@ -307,7 +307,12 @@ impl Tiering {
         let loaded = partition.loaded.get_or_insert_with(new);
         let facts = context.log.facts(context.journal, stream);
         let noted_start = (context.metadata).noted_start(leadership.id, loaded.partition);
-        loaded.apply(*listing, noted_start, facts.map_or(Offset(0), |it| it.end), now);
+        loaded.apply(
+            *listing,
+            noted_start,
+            facts.map_or(Offset(0), |it| it.end),
+            now,
+        );
         let start = loaded.index.start();
         (context.log).set_log_start(context.journal, &leadership, start);
         self.wake_readers(stream, context.log);

@@ -81,7 +81,13 @@ impl Loaded {
     }
 
     /// Adopts a confirmed listing, whose log starts no earlier than at `noted_start`.
-    pub fn apply(&mut self, mut listing: Listing, noted_start: Offset, log_end: Offset, now: Ticks) {
+    pub fn apply(
+        &mut self,
+        mut listing: Listing,
+        noted_start: Offset,
+        log_end: Offset,
+        now: Ticks,
+    ) {
         let (end, rank) = (noted_start.min(listing.index.end()), listing.rank);
         if end > listing.index.start() {
             listing.index.add_marker(StartMarker { end, rank });

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use super::builder::ObjectBuilder;
 use super::load::awaits_note;
-use super::starts::has_lost_noted_start;
 use super::pace::BuildPace;
 use super::retention::local_bytes_in;
+use super::starts::has_lost_noted_start;
 use super::tiering::{Context, RemotePartition, Tiering, state_of};
 use super::uploads::Uploads;
 use thalweg_base::{ByteCount, Span, Ticks, is_planted};
@@ -133,7 +133,9 @@ impl Tiering {
             // The next retention check queues it again.
             let loaded = partition.loaded();
             let (metadata, id) = (context.metadata, leadership.id);
-            if loaded.is_some_and(|it| awaits_note(metadata, id, it) || has_lost_noted_start(metadata, id, it)) {
+            if loaded.is_some_and(|it| {
+                awaits_note(metadata, id, it) || has_lost_noted_start(metadata, id, it)
+            }) {
                 continue;
             }
             let failures = partition.failed_uploads;

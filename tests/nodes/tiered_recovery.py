@@ -94,16 +94,21 @@ def restore_on_trial_and_for_good(node: Node) -> None:
     node.write("test")
     node.await_status("only reads the object store")
     assert node.read() == hundreds("before", "test")
-    refused = node.attempt("tier", "abandon", TOPIC, "--conflicting", "--execute")
+    refused = node.attempt("tier", "abandon", TOPIC, "--conflicting", "--execute",
+                           "--plan", f"{TOPIC}-0@200")
     assert "POLICY_VIOLATION" in refused.stderr, refused
     node.stop()
     node.recover("--restored", "--write-bucket")
     node.up()
     node.await_status(f"thalweg tier abandon {TOPIC} --conflicting")
     assert node.abandon("--conflicting") == {0: 200}
+    for flags in [], ["--plan", f"{TOPIC}-0@100"]:
+        refused = node.attempt("tier", "abandon", TOPIC, "--conflicting", "--execute", *flags)
+        assert refused.returncode != 0, refused
+        assert f"--conflicting --execute --plan {TOPIC}-0@200" in refused.stdout, refused
     assert node.objects() == objects
 
-    assert node.abandon("--conflicting", "--execute") == {0: 200}
+    assert node.abandon("--conflicting", "--execute", "--plan", f"{TOPIC}-0@200") == {0: 200}
     node.await_moved(200)
     assert node.read() == hundreds("before", "test")
 
@@ -128,7 +133,7 @@ def replaced_disk(node: Node) -> None:
     node.run("tier", "restore", TOPIC, "--to", "saved", "--url", node.url)
     assert node.read("saved", lost) == hundreds("old", "old")
 
-    node.abandon("--conflicting", "--execute")
+    node.abandon("--conflicting", "--execute", "--plan", f"{TOPIC}-{lost}@200")
     node.await_moved(100, lost)
     node.run("tier", "restore", TOPIC, "--to", "later", "--url", node.url)
     assert node.read("later", lost) == hundreds("new")

@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use crate::Failure;
 use crate::arguments::Broker;
+use crate::plan::Confirmation;
 use crate::table::Table;
 use thalweg_client::Connector;
-use thalweg_wire::abandon::{self, Abandoned};
+use thalweg_wire::abandon::Abandoned;
 
 /// Flags of `tier abandon`.
 #[derive(Args, Clone, Debug)]
@@ -24,9 +25,8 @@ pub struct Abandon {
     /// Delete the objects whose records the logs lack, as after a restore or the loss of a disk.
     #[arg(long, group = "records")]
     pub conflicting: bool,
-    /// Give them up. They are permanently lost.
-    #[arg(long)]
-    pub execute: bool,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
     #[command(flatten)]
     pub broker: Broker,
 }
@@ -36,17 +36,24 @@ pub(super) fn run(options: &Abandon, connector: &Connector) -> Result<(), Failur
         true => Abandoned::Missing,
         false => Abandoned::Conflicting,
     };
-    let is_dry_run = !options.execute;
-    let admin = options.broker.admin(connector);
-    let mut ends = admin.abandon(&options.topic, abandon::Abandon { what, is_dry_run })?;
+    let (admin, topic) = (options.broker.admin(connector), &options.topic);
+    let mut ends = admin.abandon(topic, what, &BTreeMap::new())?;
     ends.retain(|_, end| *end > 0);
+    let loss = |(index, end)| format!("{topic}-{index}@{end}");
+    let plan = options.confirmation.review(ends.iter().map(loss));
+    if plan.is_confirmed() && !ends.is_empty() {
+        // Fewer records are given up if objects have returned meanwhile.
+        let planned = ends;
+        ends = admin.abandon(topic, what, &planned)?;
+        ends.retain(|index, end| *end > 0 && planned.contains_key(index));
+    }
     let partition = |(index, end)| json!({ "partition": index, "end": end });
-    let partitions = Value::from_iter(ends.iter().map(partition));
-    let json = json!({ "executed": options.execute, "partitions": partitions });
-    options.broker.print(report(options, &ends), json)
+    let json = json!({ "partitions": Value::from_iter(ends.iter().map(partition)) });
+    let text = report(options, &ends, plan.is_confirmed());
+    plan.print(&options.broker, text, json)
 }
 
-fn report(options: &Abandon, ends: &BTreeMap<i32, i64>) -> String {
+fn report(options: &Abandon, ends: &BTreeMap<i32, i64>, is_executed: bool) -> String {
     let topic = &options.topic;
     if ends.is_empty() {
         return match options.missing {
@@ -58,17 +65,16 @@ fn report(options: &Abandon, ends: &BTreeMap<i32, i64>) -> String {
     for (index, end) in ends {
         table.row(vec![index.to_string(), end.to_string()]);
     }
-    let outcome = match (options.missing, options.execute) {
+    let outcome = match (options.missing, is_executed) {
         (true, true) => "These partitions now start at END.".to_owned(),
         (true, false) => "These partitions would start at END, and objects that return below it \
-                          would be deleted.\nNothing was changed: add --execute to proceed."
+                          would be deleted."
             .to_owned(),
         (false, true) => "Their objects are deleted, and these partitions move again.".to_owned(),
         (false, false) => format!(
             "The bucket's last objects, up to END, have records that these logs lack. Save them \
              first with 'thalweg tier restore {topic} --to NAME'. If another cluster uses this \
-             bucket, they are its records.\nNothing was changed: add --execute to delete only \
-             those objects."
+             bucket, they are its records. Only those objects would be deleted."
         ),
     };
     format!("{table}\n{outcome}")

@@ -10,7 +10,9 @@ use crate::offsets::OffsetLookup;
 use crate::requests::topic_name;
 use crate::responses::{Entries, rows};
 use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown};
-use thalweg_wire::abandon::Abandon;
+use thalweg_base::failure::Cause;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::abandon::{Abandon, Abandoned};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
@@ -59,12 +61,27 @@ impl Admin {
         Err(failure)
     }
 
-    /// Gives up records of a tiered topic. Returns their end in each partition, or 0 without any.
-    pub fn abandon(&self, name: &str, abandon: Abandon) -> Result<BTreeMap<i32, i64>, Failure> {
+    /// Gives up records of a tiered topic, in each partition of `ends_max` up to that offset at most.
+    /// For the other partitions it is a dry run. Returns the records' end in each, or 0 without any.
+    pub fn abandon(
+        &self,
+        name: &str,
+        what: Abandoned,
+        ends_max: &BTreeMap<i32, i64>,
+    ) -> Result<BTreeMap<i32, i64>, Failure> {
         let (mut cluster, mut ends) = (self.leaders_of(name)?, BTreeMap::new());
-        let part = |index| abandon.to_partition(index);
+        let part = |index| {
+            let end_max = ends_max.get(&index).copied();
+            Abandon { what, end_max }.to_partition(index)
+        };
         let result = self.call_leaders(&mut cluster, name, part, &mut ends);
         result.map(|()| ends).map_err(|mut failure| {
+            if failure.cause == Cause::Broker(ErrorCode::OffsetOutOfRange.code()) {
+                return Failure::failed(format!(
+                    "a partition of {name} would now lose more than the plan names, or its leader \
+                     runs 0.6.0, so it keeps its records; run the command again without --execute"
+                ));
+            }
             failure.message += "; 'thalweg cluster status' shows what holds tiered storage back";
             failure
         })

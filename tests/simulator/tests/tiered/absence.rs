@@ -2,25 +2,19 @@
 
 use super::world::{EARLIEST, EARLIEST_LOCAL, FIRST, TIERED, TOPIC, World, delete_records_of};
 use bytes::Bytes;
-use simulator::broker::create_topic_request;
-use simulator::cluster::node_id;
-use thalweg_base::Span;
+use simulator::broker::{create_topic_request, name};
+use simulator::cluster::TIMEOUT;
+use thalweg_base::{NodeId, Span};
 use thalweg_runtime::sim::Bucket;
 use thalweg_tier::Object;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::abandon::{Abandon, Abandoned};
 use thalweg_wire::codes::DISK_USE;
 use thalweg_wire::disk_use::DiskReport;
-use thalweg_wire::messages::DescribeLogDirsRequest;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::{DescribeLogDirsRequest, ElectLeadersRequest};
 
 const CORRUPT: i16 = ErrorCode::CorruptMessage.code();
-
-fn dry_run(world: &mut World, what: Abandoned) -> i64 {
-    let is_dry_run = true;
-    let (code, end) = world.try_abandon(FIRST, Abandon { what, is_dry_run });
-    assert_eq!(code, 0);
-    end
-}
 
 /// Reveals the hidden objects, and waits until a consumer gets all `count` records.
 fn until_returned(world: &mut World, count: usize) {
@@ -230,7 +224,7 @@ fn an_operator_gives_up_a_lost_bucket() {
     world.restart();
     world.write(FIRST, 5);
     world.until_moved(FIRST);
-    assert_eq!(dry_run(&mut world, Abandoned::Missing), 50);
+    assert_eq!(world.plan_abandon(FIRST, Abandoned::Missing), 50);
     assert_eq!(world.offset(FIRST, EARLIEST), 0);
 
     assert_eq!(world.abandon(FIRST, Abandoned::Missing), 50);
@@ -238,7 +232,54 @@ fn an_operator_gives_up_a_lost_bucket() {
     world.restart();
     assert_eq!(world.offset(FIRST, EARLIEST), 50);
     assert_eq!(world.read(FIRST, 50).len(), 5);
-    assert_eq!(dry_run(&mut world, Abandoned::Missing), 0);
+    assert_eq!(world.plan_abandon(FIRST, Abandoned::Missing), 0);
+}
+
+/// Asserts that giving up records up to `planned` is refused, and changes no object.
+fn assert_plan_is_outdated(world: &mut World, what: Abandoned, planned: i64) {
+    let (objects, end_max) = (world.bucket.objects().clone(), Some(planned));
+
+    let (code, _) = world.try_abandon(FIRST, Abandon { what, end_max });
+    world.cluster.advance(Span::seconds(15));
+
+    assert_eq!(code, ErrorCode::OffsetOutOfRange.code());
+    assert!(*world.bucket.objects() == objects);
+}
+
+#[test]
+fn records_that_went_missing_after_the_dry_run_are_not_given_up() {
+    let mut world = World::with_remote_records(55, 1, 100);
+    let (key, first) = world.data_objects(FIRST).remove(0);
+    world.hide(|it| it == key);
+    world.restart();
+    assert_eq!(world.plan_abandon(FIRST, Abandoned::Missing), first.end.0);
+    world.hide(|_| true);
+    world.restart();
+
+    assert_plan_is_outdated(&mut world, Abandoned::Missing, first.end.0);
+
+    until_returned(&mut world, 100);
+}
+
+#[test]
+fn conflicting_objects_that_appear_after_the_dry_run_are_not_given_up() {
+    let mut world = World::with_remote_records(56, 1, 10);
+    let backup = world.copy_disks();
+    world.write(FIRST, 80);
+    world.until_moved(FIRST);
+    let (key, last) = world.data_objects(FIRST).pop().expect("all have moved");
+    world.hide(|it| it == key);
+    world.exchange_disks(backup);
+    world.settle();
+    assert_eq!(
+        world.plan_abandon(FIRST, Abandoned::Conflicting),
+        last.first.0
+    );
+    world.reveal();
+
+    assert_plan_is_outdated(&mut world, Abandoned::Conflicting, last.first.0);
+
+    assert_eq!(world.abandon(FIRST, Abandoned::Conflicting), 90);
 }
 
 /// The leader sees only the first generation, so the hidden objects outrank its marker.
@@ -259,7 +300,9 @@ pub fn a_deletion_while_the_newest_objects_are_hidden() {
         world.restart();
 
         assert_eq!(world.offset(FIRST, EARLIEST), 60, "the deletion is undone");
-        world.until("the objects are deleted", |it| it.data_objects(FIRST).is_empty());
+        world.until("the objects are deleted", |it| {
+            it.data_objects(FIRST).is_empty()
+        });
         world.hide(|_| true);
         world.restart();
         assert_eq!(world.offset(FIRST, EARLIEST), 60, "it needs its marker");
@@ -274,22 +317,36 @@ fn deleted_records_do_not_return_with_their_objects() {
 /// An unclean election makes the log end below the noted start, so new records get deleted offsets.
 pub fn offsets_below_the_noted_start_are_used_again() {
     let mut world = World::start(52, 3);
-    let unclean = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
-    let mut request = create_topic_request(TOPIC, 1, &[&TIERED[..], &unclean].concat());
+    let alone = [("min.insync.replicas", "1")];
+    let mut request = create_topic_request(TOPIC, 1, &[&TIERED[..], &alone].concat());
     request.topics[0].replication_factor = 2;
     assert_eq!(world.cluster.call(0, &request, 7).topics[0].error_code, 0);
     world.write(FIRST, 10);
     world.until_moved(FIRST);
     let leader = world.leader(FIRST).expect("all nodes run");
     let metadata = world.cluster.metadata(leader).expect("it runs");
-    let location = metadata.topic(TOPIC).and_then(|it| it.partition(0)).expect("it exists");
-    let is_follower = |node: &usize| *node != leader && metadata.holds(node_id(*node), location);
+    let location = metadata
+        .topic(TOPIC)
+        .and_then(|it| it.partition(0))
+        .expect("it exists");
+    let is_follower =
+        |node: &usize| *node != leader && metadata.holds(NodeId(*node as u16), location);
     let outdated = (0..3).find(is_follower).expect("there are two replicas");
     world.cluster.kill(outdated);
     world.write(FIRST, 40);
     assert_eq!(world.delete_records(FIRST, 50), 50);
     world.cluster.kill(leader);
     world.boot(outdated);
+    let partitions = TopicPartitions::default()
+        .with_topic(name(TOPIC))
+        .with_partitions(vec![0]);
+    let unclean = ElectLeadersRequest::default()
+        .with_election_type(1)
+        .with_topic_partitions(Some(vec![partitions]));
+    world.until("the outdated replica leads", |it| {
+        it.cluster.call_within(TIMEOUT, outdated, &unclean, 2);
+        it.leader(FIRST) == Some(outdated)
+    });
     assert_eq!(world.abandon(FIRST, Abandoned::Conflicting), 50);
 
     world.write(FIRST, 20);
@@ -361,7 +418,7 @@ pub fn a_log_that_has_lost_records_of_the_bucket() {
 
     assert!(*world.bucket.objects() == objects, "objects are outranked");
     assert!(world.reports("remote_conflict"));
-    assert_eq!(dry_run(&mut world, Abandoned::Conflicting), 90);
+    assert_eq!(world.plan_abandon(FIRST, Abandoned::Conflicting), 90);
     assert_eq!(world.abandon(FIRST, Abandoned::Conflicting), 90);
     let objects = world.data_objects(FIRST);
     assert!((objects.iter()).all(|it| it.1.end.0 <= 10 || it.1.rank.generation > 1));
@@ -394,7 +451,7 @@ fn objects_that_were_stored_but_not_trimmed_are_no_conflict() {
     world.exchange_disks(untrimmed);
     world.settle();
 
-    assert_eq!(dry_run(&mut world, Abandoned::Conflicting), 0);
+    assert_eq!(world.plan_abandon(FIRST, Abandoned::Conflicting), 0);
     world.alter(TOPIC, &TIERED);
 
     world.until_moved(FIRST);

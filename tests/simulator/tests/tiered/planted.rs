@@ -60,12 +60,12 @@ fn scripts_notice_planted_bugs() {
             "abandoned",
         ),
         (
-            "a listing counts unconfirmed",
+            "a listing counts unconfirmed + a start is not noted",
             a_deposed_leader_lists_late,
             "undone",
         ),
         (
-            "a deletion is not committed",
+            "a deletion is not committed + a start is not noted",
             power_fails_after_a_deletion,
             "undone",
         ),

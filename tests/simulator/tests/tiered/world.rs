@@ -296,11 +296,25 @@ impl World {
         (result.error_code, result.low_watermark)
     }
 
-    /// Gives up records, and returns their end.
+    /// Returns the end of the records that `abandon` would give up.
+    #[track_caller]
+    pub fn plan_abandon(&mut self, place: Place<'_>, what: Abandoned) -> i64 {
+        let (code, end) = self.try_abandon(
+            place,
+            Abandon {
+                what,
+                end_max: None,
+            },
+        );
+        assert_eq!(code, 0, "{place:?}");
+        end
+    }
+
+    /// Gives up the records that a dry run names, and returns their end.
     #[track_caller]
     pub fn abandon(&mut self, place: Place<'_>, what: Abandoned) -> i64 {
-        let is_dry_run = false;
-        let (code, end) = self.try_abandon(place, Abandon { what, is_dry_run });
+        let end_max = Some(self.plan_abandon(place, what));
+        let (code, end) = self.try_abandon(place, Abandon { what, end_max });
         assert_eq!(code, 0, "{place:?}");
         end
     }
