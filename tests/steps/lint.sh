@@ -26,6 +26,7 @@ STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
 TYPED_PYTHON=(tests/nodes/{benchmarker,beside_mirror,feature_times,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py tests/nodes/tiered_*.py tests/nodes/sick_*.py tests/nodes/soak*.py
     tests/nodes/{console_node,disk_retention,formats,metrics_pipeline}.py
+    tests/clients/late_heartbeats.py
     tests/deploy/{api_server,kubelet,kubernetes,stateful_set,volumes}.py tests/deploy/helm*.py)
 
 step_python_lint() {

@@ -53,7 +53,8 @@ step_basic_clients() {
 
 step_packages() {
     install shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl nft:nftables ||
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl nft:nftables \
+        mkfs.btrfs:btrfs-progs mkfs.xfs:xfsprogs ||
         [ $? = "$SKIP" ] || return 1
     is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
