@@ -123,6 +123,11 @@ class Group:
         self.consumers: list[Consumer] = []
         self.partitions = 12
 
+    def close(self) -> None:
+        self.java.kill()
+        for consumer in self.consumers:
+            consumer.close()
+
     def tell_java(self, command: str) -> list[list[int]]:
         assert self.java.stdin and self.java.stdout
         print(command, file=self.java.stdin, flush=True)
@@ -209,9 +214,7 @@ def main(thalweg: str, folder: str, classpath: str) -> None:
     with SingleNode(thalweg, folder, options) as node, contextlib.ExitStack() as stack:
         proxy.start(int(node.servers.split(":")[1]))
         java = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        stack.callback(java.kill)
-        group = Group(proxy, java)
-        stack.callback(lambda: [consumer.close() for consumer in group.consumers])
+        group = stack.enter_context(contextlib.closing(Group(proxy, java)))
         node.await_ready()
         node.run("topic", "create", TOPIC, "--partitions", group.partitions)
 
