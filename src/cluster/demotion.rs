@@ -17,13 +17,10 @@ use super::members::Membership;
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use thalweg_base::condition::{Condition, DemotedBy, SlowCause};
-use thalweg_base::{NodeId, WallMs};
+use thalweg_base::{NodeId, WallMs, is_planted};
 
 /// The config key that lets the controller demote a slow node.
 pub const AUTO_DEMOTE_KEY: &str = "auto.demote.enable";
-
-/// A demotion leaves at least this many replicas in an ISR: a leader, and one that can take over.
-const OTHERS_IN_ISR_MIN: usize = 2;
 
 /// A node that is slow again within this time of its recovery has relapsed.
 const RELAPSE_MS: i64 = 600_000;
@@ -44,6 +41,15 @@ pub enum ConditionCommand {
     },
     /// From the controller: the node has been well for long enough.
     Recovered { at: WallMs },
+}
+
+/// Returns how many replicas a demotion leaves in an ISR: a leader, and one that can take over.
+fn others_in_isr_min() -> usize {
+    if is_planted("a demotion leaves one copy") {
+        1
+    } else {
+        2
+    }
 }
 
 impl Metadata {
@@ -69,20 +75,20 @@ impl Metadata {
         let completes_move = set.is_reassigning()
             && set.target().contains(&node)
             && (set.target().iter()).all(|it| self.is_demoted(*it) || set.is_in_sync(*it));
-        others.count() >= OTHERS_IN_ISR_MIN.max(set.min_isr().into()) && !completes_move
+        others.count() >= others_in_isr_min().max(set.min_isr().into()) && !completes_move
     }
 
     /// Returns true if `node` is demoted, and the set has enough other replicas to do without it.
     /// Those that a move is still adding do not count.
     fn may_leave_isr(&self, set: &ReplicaSet, node: NodeId) -> bool {
         let others = || (set.nodes.iter()).filter(|it| **it != node && !set.is_joining(**it));
-        self.is_demoted(node) && others().count() >= OTHERS_IN_ISR_MIN
+        self.is_demoted(node) && others().count() >= others_in_isr_min()
     }
 
     /// Returns the replicas that a demotion may have taken out of the ISR, if only the leader is
     /// left in it. The leader waits for them, or else it would commit to one disk.
     pub fn demoted_second_copies(&self, set: &ReplicaSet) -> impl Iterator<Item = NodeId> {
-        let is_alone = set.in_sync.len() < OTHERS_IN_ISR_MIN && set.has_min_isr();
+        let is_alone = set.in_sync.len() < others_in_isr_min() && set.has_min_isr();
         set.nodes.iter().copied().filter(move |node| {
             is_alone
                 && self.may_leave_isr(set, *node)

@@ -55,10 +55,11 @@ impl Shape {
     pub fn draw_any(random: &mut Random) -> Self {
         let usual = Self::draw(random);
         let nodes = if random.one_in(4) { 2 } else { usual.nodes };
+        let replicas = pick(random, &[2, 3, 3]).min(nodes);
         Self {
             nodes,
-            replicas: pick(random, &[2, 3, 3]).min(nodes),
-            min_isr: pick(random, &[1, 1, 2]),
+            replicas,
+            min_isr: pick(random, &[1, 1, 2]).min(replicas - 1),
             ..usual
         }
     }

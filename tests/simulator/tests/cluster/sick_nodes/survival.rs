@@ -9,8 +9,9 @@ use simulator::cluster::random::scenario::pick;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 
-/// A slow node copies its backlog within this time, after which it serves.
-const OUTAGE_MAX: Span = Span::seconds(60);
+/// A slow node serves once it has copied its backlog. The longest is that of five producers in 11 s,
+/// which takes 110 s at half the rate of one.
+const OUTAGE_MAX: Span = Span::seconds(150);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -46,6 +47,8 @@ impl Load {
 
     /// Returns whether every producer gets an acknowledgement within `OUTAGE_MAX`.
     fn do_writes_resume(&mut self) -> bool {
+        // A producer sends its whole queue again after each error, which is slow to simulate.
+        (self.producers.iter_mut()).for_each(|it| it.interval = Some(Span::seconds(1)));
         let (before, end) = (self.ack_counts(), self.now() + OUTAGE_MAX);
         while self.now() < end {
             self.run_for(Span::millis(100));
@@ -96,18 +99,27 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Harm {
     }
 }
 
+fn compare_with_demotion_off(seed: u64) {
+    let with = fault_beside_a_sick_node(seed, true);
+    if with == Harm::default() {
+        return;
+    }
+
+    let without = fault_beside_a_sick_node(seed, false);
+
+    let is_worse =
+        with.is_offline && !without.is_offline || with.has_single_copy && !without.has_single_copy;
+    assert!(!is_worse, "with demotion: {with:?}; without: {without:?}");
+}
+
 #[test]
 fn a_demotion_makes_no_single_fault_worse() {
-    check_seeds(8, |seed| {
-        let with = fault_beside_a_sick_node(seed, true);
-        if with == Harm::default() {
-            return;
-        }
+    check_seeds(8, compare_with_demotion_off);
+}
 
-        let without = fault_beside_a_sick_node(seed, false);
-
-        let is_worse = with.is_offline && !without.is_offline
-            || with.has_single_copy && !without.has_single_copy;
-        assert!(!is_worse, "with demotion: {with:?}; without: {without:?}");
-    });
+#[test]
+#[should_panic(expected = "with demotion")]
+fn a_demotion_that_leaves_one_copy_is_noticed() {
+    let _planted = thalweg_base::plant::plant("a demotion leaves one copy");
+    (2..20).for_each(compare_with_demotion_off);
 }
