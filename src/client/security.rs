@@ -108,6 +108,12 @@ impl ClientSecurity {
         })
     }
 
+    /// Returns true if the client identifies itself, by SASL or with a certificate.
+    pub fn has_login(&self) -> bool {
+        let has_certificate = |tls: &Arc<ClientConfig>| tls.client_auth_cert_resolver.has_certs();
+        self.sasl.is_some() || self.tls.as_ref().is_some_and(has_certificate)
+    }
+
     /// Returns the SASL mechanism, if there is a login.
     pub fn mechanism(&self) -> Option<Mechanism> {
         self.sasl.as_ref().map(|it| it.mechanism)

@@ -7,7 +7,7 @@ use crate::RunOptions;
 use crate::access::{self, Grant, Grants, Kind};
 use crate::batches::Reader;
 use crate::configs::{BrokerConfigs, Described, NewTopic, create_topics};
-use crate::copies::{Clusters, Situation};
+use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
 use crate::network::Network;
@@ -15,7 +15,7 @@ use crate::options::is_internal;
 use crate::partitions::{Bound, all_offsets};
 use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC, TO_COMMIT, TO_DELETE_OFFSETS};
 use crate::readiness::{Readiness, Severity};
-use crate::routing::{Client, Route, Topology};
+use crate::routing::{Client, Route};
 use crate::selection::add_hidden;
 use crate::state::{STATE_TOPIC, TopicState, state_topic};
 use crate::tasks::{Context, about, is_unsupported, millis, some_of};
@@ -28,6 +28,9 @@ use thalweg_base::limits::BATCH_BYTES_MAX;
 
 /// The `delete.retention.ms` below which a short pause of the mirror can miss a tombstone.
 const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
+
+const SUPER_USERS: &str = "super.users and allow.everyone.if.no.acl.found are not copied; see the \
+    source's configuration, and set them on the target";
 
 #[derive(Clone, Debug, Default)]
 pub struct CheckReport {
@@ -83,6 +86,17 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
     report
         .check_promotion(&mut clusters, &situation, &selected, options)
         .await;
+    if !options.skips_acls {
+        let mut copied = names.clone();
+        let is_promoted = |it: KnownCopy<'_>| it.current_promotion().is_some();
+        copied.retain(|it| !situation.copy(it).is_ok_and(is_promoted));
+        let read =
+            async |it: &mut Clusters<'_>| access::exposures_in(it, &situation, &copied).await;
+        let exposures = clusters.retry(read).await.unwrap_or_else(|it| vec![it]);
+        report
+            .problems
+            .extend(exposures.into_iter().map(|it| it.message));
+    }
     let checked = report
         .check_access(&mut clusters, &situation, options)
         .await;
@@ -339,17 +353,14 @@ impl CheckReport {
                 .extend(access::remove_uncopied(&mut grants, &BTreeSet::new()));
             grants.retain(|it: &Grant, _| it.is_copied(|name| situation.selected.requires(name)));
             if kind == Kind::Acls {
-                self.warnings
-                    .push(super_users(&clusters.source, &situation.source.topology).await);
+                self.warnings.push(SUPER_USERS.to_owned());
             }
             if grants.is_empty() {
                 continue;
             }
             match access::describe(&mut clusters.target, kind).await {
-                Ok(None) => self.problems.push(format!(
-                    "{}; enable one, or use --skip acls",
-                    access::no_authorizer()
-                )),
+                // `exposures_in` has reported a target without an authorizer.
+                Ok(None) => {}
                 Ok(Some(present)) => {
                     self.warnings.extend(first_cluster_acl(&grants, &present));
                     let refused = access::set(&mut clusters.target, &grants, true).await?;
@@ -397,23 +408,6 @@ async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failur
         }
         users => users,
     }
-}
-
-/// Returns the warning about the authorizer's settings, with their values if the source shows them.
-async fn super_users(source: &Client<'_>, topology: &Topology) -> String {
-    let keys = ["super.users", "allow.everyone.if.no.acl.found"];
-    let values = source.broker_configs(topology, &keys).await;
-    let shown = match values.is_empty() {
-        true => " see the source's server.properties".to_owned(),
-        false => values
-            .iter()
-            .map(|(key, value)| format!(" {key}={value}"))
-            .collect(),
-    };
-    format!(
-        "{} are not copied; set them on the target:{shown}",
-        keys.join(" and ")
-    )
 }
 
 /// Returns whether a topic has an unpromoted copy on which no `run` has reported recently.

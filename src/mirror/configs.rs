@@ -236,6 +236,7 @@ impl BrokerConfigs {
     pub async fn read(client: &Client<'_>, topology: &Topology) -> Self {
         let keys = [REQUEST_LIMIT, STORE_ENABLED];
         let configs = client.broker_configs(topology, &keys).await;
+        let configs = configs.unwrap_or_default();
         Self {
             request_bytes_max: configs.get(REQUEST_LIMIT).and_then(|it| it.parse().ok()),
             has_store: configs.get(STORE_ENABLED).is_some_and(|it| it == "true"),

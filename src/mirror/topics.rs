@@ -231,8 +231,11 @@ impl<'a> TopicSync<'a> {
                 round.obstacles.insert(name.clone(), failure);
             }
         }
-        if self.protected.is_none() && !(plan.topics.is_empty() && round.copies.is_empty()) {
-            access::check_authorizer([&mut self.source, &mut self.target], self.options).await?;
+        let new = plan.topics.iter().map(|it| &*it.name);
+        let copied = Vec::from_iter(new.chain(round.copies.iter().map(|it| &*it.name)));
+        if self.protected.is_none() && !self.options.skips_acls && !copied.is_empty() {
+            let clients = [&mut self.source, &mut self.target];
+            access::check_any_protected(clients, views, &self.state, &copied).await?;
         }
         self.perform(plan, &target.topology, &mut round).await?;
         self.note_later_writes([&source, &target], &mut round)
@@ -257,7 +260,7 @@ impl<'a> TopicSync<'a> {
         let missing = access::follow(clients, views, &mut self.state, self.options, round).await;
         if let Some(missing) = missing {
             round.copies.retain(|copy| {
-                let is_exposed = missing.exposes_all || !protected.contains(&copy.target_id);
+                let is_exposed = !protected.contains(&copy.target_id);
                 let obstacle = missing.obstacle_to(&copy.name).filter(|_| is_exposed);
                 let is_kept = obstacle.is_none();
                 (round.obstacles).extend(obstacle.map(|it| (copy.name.clone(), it)));

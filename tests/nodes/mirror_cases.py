@@ -183,12 +183,14 @@ def old_configs(case: Case) -> None:
         "--ip-defaults", "--add-config", "connection_creation_rate=1000"),
         check=True, timeout=TIMEOUT_S)
 
-    output = case.mirror.succeeds("check")
-    case.mirror.copy()
+    # This Kafka has an authorizer, unlike the target.
+    case.mirror.fails("the target has no authorizer", "check")
+    output = case.mirror.succeeds("check", "--skip", "acls")
+    case.mirror.copy("--skip", "acls")
 
     assert "segment.bytes=1000000 becomes" in output and "by IP address" in output, output
     case.mirror.succeeds("status", "--check")
-    case.mirror.succeeds("verify")
+    case.mirror.succeeds("verify", "--skip", "acls")
 
 
 def hidden(case: Case) -> None:
@@ -214,7 +216,8 @@ def undescribed(case: Case) -> None:
     grant(case.source, acl("ANONYMOUS", AclOperation.ALL, *cluster))
     denial = acl("ANONYMOUS", AclOperation.DESCRIBE, *cluster, permission=AclPermissionType.DENY)
     case.source.admin.create_acls([denial])[denial].result(TIMEOUT_S)
-    eventually("the denial is in force", lambda: case.mirror.attempt("check")[0] == 1)
+    eventually("the denial is in force",
+               lambda: case.mirror.attempt("check", "--skip", "acls")[0] == 1)
 
     output = case.mirror.fails("users of the source failed with CLUSTER_AUTHORIZATION", "check")
 

@@ -12,7 +12,7 @@ mod permissions;
 pub use binding::{Acl, Action, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 pub use filter::{AclFilter, PatternFilter};
 pub use index::{Acls, Decision};
-pub use permissions::{AuthorizerConfig, Caller, Permissions};
+pub use permissions::{ALLOW_EVERYONE, AuthorizerConfig, Caller, LOG_ONLY, Permissions};
 
 #[cfg(test)]
 mod tests;

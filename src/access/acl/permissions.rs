@@ -9,6 +9,9 @@ use super::index::{Acls, Decision};
 use crate::principal::Principal;
 use thalweg_base::Quoted;
 
+pub const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub const LOG_ONLY: &str = "authorizer.log.only";
+
 /// The static configuration of the authorizer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthorizerConfig {

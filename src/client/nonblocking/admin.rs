@@ -159,18 +159,21 @@ impl Client<'_> {
             .await
     }
 
-    /// Returns the values of some keys of the current broker, or none if they cannot be read.
-    pub async fn broker_configs(&self, topology: &Topology, keys: &[&str]) -> Configs {
+    /// Returns the values of some keys of the current broker.
+    pub async fn broker_configs(
+        &self,
+        topology: &Topology,
+        keys: &[&str],
+    ) -> Result<Configs, Failure> {
         let current = self.peer().ok().map(|it| it.address);
         let brokers = topology.brokers.iter();
         let broker = brokers.min_by_key(|it| Some(it.1) != current.as_ref());
         let Some(peer) = broker.and_then(|it| topology.peer(*it.0)) else {
-            return Configs::new();
+            return Err(Failure::try_again(format!("{} lists no broker", self.side)));
         };
         let context = self.context.with_timeout(self.context.timing.metadata);
         let id = peer.broker.to_string();
-        let described = describe_keys(&context, &peer, (BROKER, &id), keys).await;
-        described.unwrap_or_default()
+        describe_keys(&context, &peer, (BROKER, &id), keys).await
     }
 
     /// Returns a new producer id and its epoch, or `None` if the user may not write.

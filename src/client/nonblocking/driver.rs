@@ -171,6 +171,11 @@ impl Network for Driver {
         self.client_id
     }
 
+    fn has_login(&self, side: Side) -> bool {
+        let cluster = self.clusters.get(&side);
+        cluster.is_some_and(|(connector, _)| connector.security.has_login())
+    }
+
     fn bootstrap(&self, side: Side) -> Vec<String> {
         let cluster = self.clusters.get(&side);
         cluster

@@ -97,6 +97,8 @@ pub enum Notice {
 pub trait Network {
     /// Returns the bootstrap addresses of a cluster. They are empty if it was not given.
     fn bootstrap(&self, side: Side) -> Vec<String>;
+    /// Returns whether the connections to a cluster identify a user.
+    fn has_login(&self, side: Side) -> bool;
     fn start(&self, call: Call) -> CallId;
     /// Returns the result of a call once, when it is complete.
     fn take(&self, call: CallId) -> Option<Result<Reply, CallError>>;

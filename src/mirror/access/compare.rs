@@ -2,20 +2,40 @@
 
 use std::sync::Arc;
 
-use super::{Grant, Kind, Resources, created_for, describe, no_authorizer, plan, remove_uncopied};
+use super::{Grant, Kind, Readers, Resources, created_for, describe, plan, remove_uncopied};
 use crate::Verdict;
 use crate::copies::{Clusters, Situation};
-use crate::tasks::some_of;
+use crate::tasks::{fail_with_all, some_of};
 use thalweg_access::acl::ResourceType;
 use thalweg_base::failure::Failure;
 
-/// Fails if a change to the ACLs of these topics has yet to be copied, or to any other ACL if they
-/// are the last copies. After the promotion it would never be.
+/// Returns why more users could read the copies of these topics than their originals.
+pub async fn exposures_in(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
+    topics: &[Arc<str>],
+) -> Result<Vec<Failure>, Failure> {
+    let views = [&situation.source.topology, &situation.target.topology];
+    let created = created_for(
+        &situation.state,
+        &situation.source.topology.cluster_id,
+        Kind::Acls,
+    );
+    let clients = [&mut clusters.source, &mut clusters.target];
+    let readers = Readers::read(clients, views, &created).await?;
+    let topics = topics.iter().map(|it| &**it);
+    Ok(readers.map_or(Vec::new(), |it| it.obstacles(topics)))
+}
+
+/// Fails if these topics are less protected than on the source, or if a change to their ACLs has
+/// yet to be copied, or to any other ACL if they are the last copies. After the promotion it would
+/// never be.
 pub async fn check_access_copied(
     clusters: &mut Clusters<'_>,
     situation: &Situation,
     copies: &[Arc<str>],
 ) -> Result<(), Failure> {
+    fail_with_all(&exposures_in(clusters, situation, copies).await?)?;
     let (state, cluster_id) = (&situation.state, &situation.source.topology.cluster_id);
     let Some(mut source) = describe(&mut clusters.source, Kind::Acls).await? else {
         return Ok(());
@@ -31,18 +51,8 @@ pub async fn check_access_copied(
             .any(|it| grant.covers(ResourceType::Topic, it))
             || are_last && grant.is_shared() && is_followed()
     };
-    let Some(target) = describe(&mut clusters.target, Kind::Acls).await? else {
-        let failure = || {
-            Failure::failed(format!(
-                "{}; enable it, or use --skip acls",
-                no_authorizer()
-            ))
-        };
-        return source
-            .keys()
-            .find(is_due)
-            .map_or(Ok(()), |_| Err(failure()));
-    };
+    let target = describe(&mut clusters.target, Kind::Acls).await?;
+    let target = target.unwrap_or_default();
     let plan = plan(&source, &target, &created);
     let revoked = plan.remove.iter().filter(|it| target.contains_key(it));
     let changed = some_of(plan.set.keys().chain(revoked).filter(is_due));
@@ -63,6 +73,11 @@ pub async fn compare_access(
     topics: &[Arc<str>],
     verdict: &mut Verdict,
 ) -> Result<(), Failure> {
+    if kind == Kind::Acls {
+        let read = async |it: &mut Clusters<'_>| exposures_in(it, situation, topics).await;
+        let exposures = clusters.retry(read).await?.into_iter();
+        verdict.differences.extend(exposures.map(|it| it.message));
+    }
     let source = clusters
         .retry(async |it| describe(&mut it.source, kind).await)
         .await?;
@@ -85,10 +100,7 @@ pub async fn compare_access(
     let target = clusters
         .retry(async |it| describe(&mut it.target, kind).await)
         .await?;
-    let Some(target) = target else {
-        verdict.differences.push(no_authorizer());
-        return Ok(());
-    };
+    let target = target.unwrap_or_default();
     for (grant, value) in &source {
         match target.get(grant) {
             Some(present) if present == value => verdict.equal += 1,

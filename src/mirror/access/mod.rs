@@ -1,6 +1,7 @@
 //! Copies ACLs and client quotas. Only those that the mirror has created are changed or removed.
 
 mod compare;
+mod readers;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +13,15 @@ use serde::{Deserialize, Serialize};
 use crate::RunOptions;
 use crate::routing::{Client, Topology};
 use crate::state::{Change, Key, State};
-use crate::tasks::millis;
+use crate::tasks::{fail_with_all, millis};
 use crate::topics::Round;
 use thalweg_access::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_client::nonblocking::access::Entity;
 
-pub use compare::{check_access_copied, compare_access};
+pub use compare::{check_access_copied, compare_access, exposures_in};
+use readers::Readers;
 pub use requests::{describe, set};
 
 /// An ACL, or one key of a client quota.
@@ -133,8 +135,6 @@ fn plan(source: &Grants, target: &Grants, created: &BTreeSet<Grant>) -> Plan {
 pub struct MissingAcls {
     /// `None` if it is not known which they are.
     acls: Option<Vec<Grant>>,
-    /// Whether the target enforces no ACL at all, so that it also exposes earlier copies.
-    pub exposes_all: bool,
     failure: Failure,
 }
 
@@ -144,38 +144,36 @@ impl MissingAcls {
         let covers = |it: &Grant| it.covers(ResourceType::Topic, topic);
         let is_affected = self.acls.as_ref().is_none_or(|it| it.iter().any(covers));
         is_affected.then(|| Failure {
-            message: match self.exposes_all {
-                true => self.failure.message.clone(),
-                false => format!(
-                    "its ACLs must be copied first, unless you use --skip acls: {}",
-                    self.failure.message
-                ),
-            },
+            message: format!(
+                "its ACLs must be copied first, unless you use --skip acls: {}",
+                self.failure.message
+            ),
             ..self.failure
         })
     }
 }
 
-/// Fails if the source has ACLs to copy, and the target has no authorizer. Other failures are left
-/// to `follow`.
-pub async fn check_authorizer(
-    [source, target]: [&mut Client<'_>; 2],
-    options: &RunOptions,
+/// Fails if none of `topics` may be copied, so that a `run` ends before it has created any. Other
+/// failures are left to `follow`.
+pub async fn check_any_protected(
+    clients: [&mut Client<'_>; 2],
+    topologies: [&Topology; 2],
+    state: &State,
+    topics: &[&str],
 ) -> Result<(), Failure> {
-    if options.skips_acls || !matches!(describe(target, Kind::Acls).await, Ok(None)) {
+    let [source, _] = topologies;
+    let created = created_for(state, &source.cluster_id, Kind::Acls);
+    let Ok(Some(readers)) = Readers::read(clients, topologies, &created).await else {
         return Ok(());
-    }
-    let described = describe(source, Kind::Acls).await;
-    let mut acls = described.ok().flatten().unwrap_or_default();
-    remove_uncopied(&mut acls, &BTreeSet::new());
-    let is_wanted = |it: &Grant| it.is_copied(|topic| options.topics.contains(topic));
-    match acls.keys().any(is_wanted) {
-        true => Err(needs_authorizer()),
+    };
+    match topics.iter().all(|it| readers.obstacle_to(it).is_some()) {
+        true => fail_with_all(&readers.obstacles(topics.iter().copied())),
         false => Ok(()),
     }
 }
 
-/// Copies ACLs and quotas once, and adds what has failed to the round.
+/// Copies ACLs and quotas once, and adds what has failed to the round. The copies that more users
+/// could read than their originals become obstacles.
 pub async fn follow(
     [source, target]: [&mut Client<'_>; 2],
     topologies: [&Topology; 2],
@@ -191,7 +189,6 @@ pub async fn follow(
             round.errors.push(failure.clone());
             Some(MissingAcls {
                 acls: None,
-                exposes_all: false,
                 failure,
             })
         });
@@ -208,24 +205,40 @@ async fn follow_kind(
     options: &RunOptions,
     round: &mut Round,
 ) -> Result<Option<MissingAcls>, Failure> {
-    let Some(mut all) = describe(source, kind).await? else {
-        return Ok(None);
-    };
     let cluster = &source_view.cluster_id;
     let created = created_for(state, cluster, kind);
+    let mut readers = None;
+    let sides = match kind {
+        Kind::Acls => {
+            let (clients, views) = ([source, &mut *target], [source_view, target_view]);
+            readers = Readers::read(clients, views, &created).await?;
+            readers.iter().for_each(|it| hold_exposed(it, round));
+            (readers.as_ref()).and_then(|it| Some(it.acls()?.map(Grants::clone)))
+        }
+        Kind::Quotas => match describe(source, kind).await? {
+            Some(all) => describe(target, kind).await?.map(|present| [all, present]),
+            None => None,
+        },
+    };
+    let Some([mut all, present]) = sides else {
+        return Ok(None);
+    };
     round.remarks.extend(remove_uncopied(&mut all, &created));
     let mut wanted = all.clone();
     wanted.retain(|it, _| it.is_copied(|topic| options.topics.contains(topic)));
-    let Some(present) = describe(target, kind).await? else {
-        return Ok((!wanted.is_empty()).then(|| MissingAcls {
-            acls: None,
-            exposes_all: true,
-            failure: needs_authorizer(),
-        }));
-    };
     let mut plan = plan(&wanted, &present, &created);
     plan.remove.retain(|it| !all.contains_key(it));
     let resources = Resources::of(state, target_view);
+    if let Some(readers) = &readers {
+        // Without its last ACL, such a copy would be open to everyone.
+        let exposed = Vec::from_iter(resources.exposed_topics(readers));
+        let protects = |it: &Grant| {
+            exposed
+                .iter()
+                .any(|name| it.covers(ResourceType::Topic, name))
+        };
+        plan.remove.retain(|it| !protects(it));
+    }
     plan.set
         .retain(|it, _| !created.contains(it) || !resources.has_moved(it));
     let kept = plan
@@ -252,6 +265,16 @@ async fn follow_kind(
     state.write(target, changes).await.map(|()| missing)
 }
 
+/// Turns the copies that more users could read than their originals into obstacles.
+fn hold_exposed(readers: &Readers, round: &mut Round) {
+    round.copies.retain(|copy| {
+        let obstacle = readers.obstacle_to(&copy.name);
+        let is_kept = obstacle.is_none();
+        (round.obstacles).extend(obstacle.map(|it| (copy.name.clone(), it)));
+        is_kept
+    });
+}
+
 /// Creates grants, and adds the refusals to the round. Returns those that the target then lacks.
 async fn set_all(
     target: &mut Client<'_>,
@@ -269,7 +292,6 @@ async fn set_all(
     let lacking = grants.keys().filter(|it| !present.contains_key(it));
     Ok(Some(MissingAcls {
         acls: Some(lacking.cloned().collect()),
-        exposes_all: false,
         failure,
     }))
 }
@@ -308,6 +330,12 @@ impl<'a> Resources<'a> {
             )
         });
         Self(topics.chain(groups).collect())
+    }
+
+    fn exposed_topics(&self, readers: &Readers) -> impl Iterator<Item = &str> {
+        let topics = (self.0.iter()).filter(|(kind, ..)| *kind == ResourceType::Topic);
+        let names = topics.map(|(_, name, _)| *name);
+        names.filter(|name| readers.obstacle_to(name).is_some())
     }
 
     /// Returns whether an ACL covers only resources that have moved, and so belongs to the target.
@@ -349,17 +377,6 @@ pub fn remove_uncopied(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<St
     remarks
 }
 
-pub fn no_authorizer() -> String {
-    "the source's ACLs are not copied, because the target has no authorizer".to_owned()
-}
-
-fn needs_authorizer() -> Failure {
-    Failure::failed(format!(
-        "{}, so anyone could read the copies; enable one, or use --skip acls",
-        no_authorizer()
-    ))
-}
-
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (entity, key) = match self {
@@ -385,7 +402,11 @@ mod tests {
         }
     }
 
-    fn for_everyone(topic: &str, permission: Permission, operation: Operation) -> (Grant, f64) {
+    pub(super) fn for_everyone(
+        topic: &str,
+        permission: Permission,
+        operation: Operation,
+    ) -> (Grant, f64) {
         let acl = Acl {
             resource: ResourceType::Topic,
             pattern: PatternType::Literal,

@@ -3,6 +3,7 @@
 use super::{Grant, Grants, Kind};
 use crate::routing::Client;
 use crate::tasks::is_unsupported;
+use thalweg_access::acl::Permission;
 use thalweg_base::failure::Failure;
 
 /// Returns all grants of one kind, or `None` if the cluster does not have that kind.
@@ -33,7 +34,9 @@ pub async fn set(
     validate_only: bool,
 ) -> Result<Vec<Failure>, Failure> {
     let acls = grants.keys().filter_map(Grant::acl);
-    let acls = Vec::from_iter(acls.filter(|_| !validate_only).cloned());
+    let mut acls = Vec::from_iter(acls.filter(|_| !validate_only).cloned());
+    // Denials are created first and removed last, so that no permission is ever without them.
+    acls.sort_by_key(|it| it.permission == Permission::Allow);
     let mut errors = client.create_acls(&acls).await?;
     for (grant, value) in grants {
         match alter_quota(client, grant, Some(*value), validate_only).await {
@@ -45,7 +48,8 @@ pub async fn set(
 }
 
 pub async fn remove(client: &mut Client<'_>, grants: &[Grant]) -> Result<(), Failure> {
-    let acls = Vec::from_iter(grants.iter().filter_map(Grant::acl).cloned());
+    let mut acls = Vec::from_iter(grants.iter().filter_map(Grant::acl).cloned());
+    acls.sort_by_key(|it| it.permission == Permission::Deny);
     client.delete_acls(&acls).await?;
     for grant in grants {
         alter_quota(client, grant, None, false).await?;

@@ -65,7 +65,8 @@ impl Readiness<'_> {
         let limits = clusters
             .target
             .broker_configs(target, &[METADATA_LIMIT])
-            .await;
+            .await
+            .unwrap_or_default();
         let bytes_max = limits.get(METADATA_LIMIT).and_then(|it| it.parse().ok());
         self.assess_offsets(situation, &groups[0], &ends, bytes_max);
         self.assess_moves(situation, names, &groups);

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use thalweg_access::acl::AuthorizerConfig;
+use thalweg_access::acl::{ALLOW_EVERYONE, AuthorizerConfig, LOG_ONLY};
 use thalweg_admin::BrokerConfig;
 use thalweg_base::Quoted;
 
 use super::keys::value;
 
 const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-const LOG_ONLY: &str = "authorizer.log.only";
 
 /// Returns the authorizer's configuration, or `None` if `authorizer.class.name` is not set.
 pub fn config(

@@ -10,10 +10,11 @@ use crate::api::fields::text_of;
 use crate::config::ShardConfig;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
+use thalweg_access::acl::{ALLOW_EVERYONE, LOG_ONLY};
 use thalweg_admin::client_metrics::describe_client_metrics;
 use thalweg_admin::description::{Synonym, describe_broker, describe_cluster, describe_topic};
 use thalweg_admin::group_config::GroupValues;
-use thalweg_admin::{Described, ResourceKind};
+use thalweg_admin::{Described, ResourceKind, Source};
 use thalweg_base::limits::DESCRIBED_RESOURCES_MAX;
 use thalweg_cluster::{Refusal, check_topic_name};
 use thalweg_log::{ConfigKind, Overrides};
@@ -124,7 +125,8 @@ fn describe_resource(
                 }
                 config
             });
-            Ok(configs.map(show).collect())
+            let of_authorizer = describe_authorizer(view.config, wanted.unwrap_or_default());
+            Ok(configs.chain(of_authorizer).map(show).collect())
         }
         Some(ResourceKind::BrokerLogger) => {
             check_local_broker_id(view.config, name)?;
@@ -145,6 +147,30 @@ fn describe_resource(
         }
         None => invalid("resources of this type have no configuration"),
     }
+}
+
+/// Describes how the authorizer enforces ACLs, to a client that names these keys. The mirror needs
+/// them to know who could read a copy. No other security key is shown.
+fn describe_authorizer(config: &ShardConfig, wanted: &[&str]) -> impl Iterator<Item = Described> {
+    let settings = config.security.authorizer.iter().flat_map(|it| {
+        [
+            (ALLOW_EVERYONE, it.allows_if_no_acl),
+            (LOG_ONLY, it.is_log_only),
+        ]
+    });
+    let named = settings.filter(|(name, _)| wanted.contains(name));
+    named.map(|(name, is_on)| Described {
+        name: name.into(),
+        value: Some(is_on.to_string()),
+        source: match is_on {
+            true => Source::StaticBroker,
+            false => Source::Default,
+        },
+        kind: ConfigKind::Boolean,
+        read_only: true,
+        doc: "",
+        synonyms: Vec::new(),
+    })
 }
 
 /// Checks that the resource name is one of this node's broker ids.

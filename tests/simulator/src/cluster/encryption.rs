@@ -17,7 +17,10 @@ impl Cluster {
         });
         let session_ms = self.logins.as_ref().map_or(0, |it| it.session_ms);
         let authenticates = self.authenticates && !self.omits_keys;
-        let of_clients = authenticates.then(|| with_sessions_of(session_ms));
+        let mut of_clients = authenticates.then(|| with_sessions_of(session_ms));
+        if let Some((security, logins)) = of_clients.as_mut().zip(self.logins.as_ref()) {
+            security.authorizer.clone_from(&logins.authorizer);
+        }
         SecurityConfig {
             peer_tls,
             ..of_clients.unwrap_or_default()

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 
 use super::{ClientSocket, Cluster};
-use crate::broker::security::{PASSWORD, authenticate, handshake};
+use crate::broker::security::{PASSWORD, authenticate, handshake, security};
+use thalweg_access::acl::AuthorizerConfig;
 use thalweg_access::sasl::Mechanism;
 use thalweg_base::{Span, Ticks};
 use thalweg_runtime::sim::Tally;
@@ -32,6 +33,8 @@ const AUTHENTICATE_ID: i32 = -2;
 pub struct Logins {
     /// The brokers' `connections.max.reauth.ms`, or 0 for sessions without a limit.
     pub session_ms: u64,
+    /// The authorizer of the brokers that start from now on.
+    pub authorizer: Option<AuthorizerConfig>,
     pub tally: Tally,
     sessions: BTreeMap<ClientSocket, Session>,
 }
@@ -51,6 +54,7 @@ impl Logins {
     pub fn new(session_ms: u64) -> Self {
         Self {
             session_ms,
+            authorizer: security(|_| {}).authorizer,
             ..Self::default()
         }
     }

@@ -66,11 +66,15 @@ pub fn batches_in(records: Option<&Bytes>) -> impl Iterator<Item = (BatchHeader,
 
 impl Client {
     pub fn new(shared: &Shared, site: Site) -> Self {
+        Self::of_user(shared, site, SUPER_USER)
+    }
+
+    pub fn of_user(shared: &Shared, site: Site, user: &'static str) -> Self {
         let channel = shared.with(|world| world.sims[site].client());
         Self {
             shared: shared.clone(),
             site,
-            channel: channel.with_user(SUPER_USER),
+            channel: channel.with_user(user),
         }
     }
 

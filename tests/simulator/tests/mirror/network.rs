@@ -509,6 +509,11 @@ impl Network for Process {
         "thalweg-mirror"
     }
 
+    fn has_login(&self, side: Side) -> bool {
+        let site = self.launch.site(side);
+        (self.shared).with(|world| world.sims[site].cluster.logins.is_some())
+    }
+
     fn bootstrap(&self, side: Side) -> Vec<String> {
         let site = self.launch.site(side);
         let nodes = self.shared.with(|world| world.sims[site].cluster.nodes);

@@ -5,7 +5,8 @@
 //! `group_changes` resets and deletions of groups, `promotion` both kinds of `promote`, `way_back`
 //! `reverse` and `run --back`, and `limits` rates, sizes and timeouts. `obstacles` has what all
 //! commands refuse, `retention` what a promotion deletes, `selections` which topics a move is
-//! about, `expired_offsets` the offsets that a group loses, and `sources` other brokers.
+//! about, `expired_offsets` the offsets that a group loses, `readers` who may read a copy, and
+//! `sources` other brokers.
 
 mod cleanup;
 mod copy;
@@ -16,6 +17,7 @@ mod groups;
 mod limits;
 mod obstacles;
 mod promotion;
+mod readers;
 mod retention;
 mod selections;
 mod settings;
@@ -60,7 +62,11 @@ fn script(test: impl AsyncFnOnce(&Script)) {
 
 /// Runs a test with these clusters, which `prepare` may change before they start.
 #[track_caller]
-fn script_on(outlines: [Outline; 2], prepare: fn(&mut World), test: impl AsyncFnOnce(&Script)) {
+fn script_on(
+    outlines: [Outline; 2],
+    prepare: impl FnOnce(&mut World),
+    test: impl AsyncFnOnce(&Script),
+) {
     let seed = env_number("THALWEG_SIM_SEED").unwrap_or(1);
     let outcome = simulate(seed, scenarios(seed, outlines), async |shared| {
         let script = Script {

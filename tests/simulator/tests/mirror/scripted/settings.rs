@@ -28,7 +28,7 @@ impl Script {
         (self.shared).with(|world| world.topic(NEW, ORDERS)?.overrides.get(key).cloned())
     }
 
-    async fn principals(&self) -> Vec<String> {
+    pub(super) async fn principals(&self) -> Vec<String> {
         let found = principals(&mut self.client(NEW)).await;
         Vec::from_iter(found.expect("there are no faults"))
     }
