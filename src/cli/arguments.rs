@@ -322,10 +322,13 @@ pub enum Topic {
 #[derive(Args, Clone, Debug)]
 pub struct Produce {
     pub topic: String,
-    /// Separator between key and value, \t for a tab. Without this option, or if a line has no
-    /// separator, the whole line is the value.
+    /// Separator between key and value, \t for a tab. The command stops before a line that
+    /// lacks it. Without this option, the whole line is the value.
     #[arg(long, value_name = "S", value_parser = parse_separator)]
     pub key_separator: Option<String>,
+    /// Send a line that lacks the separator as a record without a key.
+    #[arg(long, requires = "key_separator")]
+    pub allow_missing_key: bool,
     /// Send lines byte for byte. By default, byte-order marks and the \r of Windows line endings
     /// are removed and UTF-16 is converted to UTF-8, with a notice on standard error.
     #[arg(long)]

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::arguments::{Compression, Output, Produce};
 use super::{Failure, hint, print_line};
-use input::{Input, InputWarnings, Line};
+use input::{Input, Line, LineFormat};
 use thalweg_client::producer::ACKS_NONE;
 use thalweg_client::{Admin, Cluster, Connector, Producer, ProducerConfig, ProducerRecord};
 use thalweg_wire::batch::Codec;
@@ -27,7 +27,11 @@ pub fn run(options: &Produce, connector: &Connector) -> Result<u8, Failure> {
     if let Some(partition) = options.partition {
         cluster.check_partition(partition)?;
     }
-    let separator = options.key_separator.clone().map(String::into_bytes);
+    let format = LineFormat {
+        key_separator: options.key_separator.clone(),
+        allows_missing_key: options.allow_missing_key,
+        raw: options.raw,
+    };
     let is_interactive = std::io::stdin().is_terminal();
     if is_interactive {
         let topic = &options.topic;
@@ -35,10 +39,12 @@ pub fn run(options: &Produce, connector: &Connector) -> Result<u8, Failure> {
             "Each line that you type is a record of {topic}; Ctrl-D ends it."
         ));
     }
-    let input = Input::read(separator, options.raw, std::io::stdin());
+    let input = Input::read(format, std::io::stdin());
     let mut producer = Producer::new(cluster, config_of(options));
     let ended = send_all(&input, is_interactive, options.partition, &mut producer);
-    warn_about_input(input.warnings(), options);
+    if let Some(changed) = input.conversions().warning() {
+        eprintln!("thalweg: {changed}");
+    }
     let sent = producer.sent;
     ended.map_err(|mut failure| {
         let done = match options.acks {
@@ -91,25 +97,6 @@ fn send_all(
             None => return Ok(()),
         }
     }
-}
-
-/// Warns about converted input and lines without a key. Prints even without a terminal, because the
-/// records are already stored.
-fn warn_about_input(remarks: InputWarnings, options: &Produce) {
-    if let Some(changed) = remarks.conversions.warning() {
-        eprintln!("thalweg: {changed}");
-    }
-    let lines = match remarks.keyless {
-        0 => return,
-        1 => "1 line has".to_owned(),
-        count => format!("{count} lines have"),
-    };
-    let separator = options.key_separator.as_deref().unwrap_or_default();
-    eprintln!(
-        "thalweg: {lines} no '{}', line {} first: sent as records without a key",
-        separator.escape_debug(),
-        remarks.first_keyless
-    );
 }
 
 fn report(options: &Produce, sent: u64) -> Result<(), Failure> {

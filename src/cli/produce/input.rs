@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::lines::{Conversions, Lines};
 use crate::Failure;
+use thalweg_base::Quoted;
 use thalweg_client::lock;
 
 /// Memory limit of the line buffer. A longer line is buffered on its own.
@@ -51,14 +52,14 @@ impl Line {
     }
 }
 
-/// Properties of the input that the user is warned about.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct InputWarnings {
-    pub conversions: Conversions,
-    /// The number of lines without the key separator.
-    pub keyless: u64,
-    /// The line number of the first line without the key separator.
-    pub first_keyless: u64,
+/// How the input is read.
+#[derive(Clone, Debug, Default)]
+pub struct LineFormat {
+    pub key_separator: Option<String>,
+    /// Whether a line without the separator is a record without a key, instead of an error.
+    pub allows_missing_key: bool,
+    /// Whether text conversions are disabled (see `Lines`).
+    pub raw: bool,
 }
 
 #[derive(Default)]
@@ -66,8 +67,8 @@ struct LineBuffer {
     lines: VecDeque<Line>,
     /// The memory used by `lines`.
     bytes: usize,
-    /// The warnings for all lines read so far.
-    warnings: InputWarnings,
+    /// The conversions of all lines read so far.
+    conversions: Conversions,
     /// The result of reading, once the input has ended.
     end: Option<std::io::Result<()>>,
 }
@@ -81,17 +82,13 @@ pub struct Input {
 }
 
 impl Input {
-    /// Starts the reading thread. `raw` disables text conversions (see `Lines`).
-    pub fn read(
-        separator: Option<Vec<u8>>,
-        raw: bool,
-        input: impl Read + Send + 'static,
-    ) -> Arc<Self> {
+    /// Starts the reading thread. It stops before the first line that does not have `format`.
+    pub fn read(format: LineFormat, input: impl Read + Send + 'static) -> Arc<Self> {
         let shared = Arc::new(Self::default());
         let reader = Arc::clone(&shared);
         std::thread::spawn(move || {
-            let lines = Lines::new(input, raw);
-            let end = lines.and_then(|lines| reader.read_to_end(separator.as_deref(), lines));
+            let lines = Lines::new(input, format.raw);
+            let end = lines.and_then(|lines| reader.read_to_end(&format, lines));
             lock(&reader.buffer).end = Some(end);
             reader.changed.notify_one();
         });
@@ -133,34 +130,36 @@ impl Input {
         Ok(Some(taken))
     }
 
-    pub fn warnings(&self) -> InputWarnings {
-        lock(&self.buffer).warnings
+    pub fn conversions(&self) -> Conversions {
+        lock(&self.buffer).conversions
     }
 
-    fn read_to_end(&self, separator: Option<&[u8]>, mut lines: Lines<'_>) -> std::io::Result<()> {
-        let mut text = Vec::new();
+    fn read_to_end(&self, format: &LineFormat, mut lines: Lines<'_>) -> std::io::Result<()> {
+        let (separator, mut text) = (format.key_separator.as_deref(), Vec::new());
+        let required = separator.filter(|_| !format.allows_missing_key);
         while lines.next_into(&mut text)? {
-            let line = Line::split(lines.count, &text, separator);
-            let is_keyless = separator.is_some() && line.key.is_none();
-            self.push(line, lines.conversions, is_keyless);
+            let line = Line::split(lines.count, &text, separator.map(str::as_bytes));
+            if let Some(separator) = required.filter(|_| line.key.is_none()) {
+                return Err(lines.refusal(&format!(
+                    "has no {}; correct it, or send such lines without a key with \
+                     --allow-missing-key",
+                    Quoted(separator)
+                )));
+            }
+            self.push(line, lines.conversions);
         }
         Ok(())
     }
 
     /// Appends a line, blocking while the buffer is full.
-    fn push(&self, line: Line, conversions: Conversions, is_keyless: bool) {
+    fn push(&self, line: Line, conversions: Conversions) {
         let bytes = line.memory();
         let is_full = |buffer: &mut LineBuffer| {
             !buffer.lines.is_empty() && buffer.bytes + bytes > BUFFER_BYTES_MAX
         };
         let buffer = self.changed.wait_while(lock(&self.buffer), is_full);
         let mut buffer = buffer.unwrap_or_else(PoisonError::into_inner);
-        let warnings = &mut buffer.warnings;
-        warnings.conversions = conversions;
-        if is_keyless && warnings.keyless == 0 {
-            warnings.first_keyless = line.number;
-        }
-        warnings.keyless += u64::from(is_keyless);
+        buffer.conversions = conversions;
         buffer.bytes += bytes;
         buffer.lines.push_back(line);
         if buffer.lines.len() == 1 {
@@ -216,7 +215,7 @@ mod tests {
         let long = vec![b'x'; BUFFER_BYTES_MAX / 3];
         let text = [&long[..], b"", &long, &long, &long, b"last"].join(&b'\n');
 
-        let input = Input::read(None, false, std::io::Cursor::new(text));
+        let input = Input::read(LineFormat::default(), std::io::Cursor::new(text));
 
         let mut numbers = Vec::new();
         while let Some(lines) = input.take(1, Line::bytes).expect("readable") {
@@ -229,19 +228,29 @@ mod tests {
     }
 
     #[test]
-    fn lines_without_the_separator_are_counted_and_none_is_lost() {
-        let text = b"1;open\n2,closed\n\n3;open".as_slice();
+    fn reading_stops_before_a_line_without_the_separator_unless_that_is_allowed() {
+        let read = |allows_missing_key| {
+            let format = LineFormat {
+                key_separator: Some(";".to_owned()),
+                allows_missing_key,
+                raw: false,
+            };
+            let input = Input::read(format, b"1;open\n2,closed\n\n3;open".as_slice());
+            let mut keys = Vec::new();
+            loop {
+                match input.take(100, Line::bytes) {
+                    Ok(Some(lines)) => keys.extend(lines.into_iter().map(|line| line.key)),
+                    end => return (keys, end.err().map(|it| it.message)),
+                }
+            }
+        };
+        let key = |text: &str| Some(Vec::from(text));
 
-        let input = Input::read(Some(b";".to_vec()), false, text);
+        let (keys, refusal) = read(false);
 
-        let mut lines = Vec::new();
-        while let Some(some) = input.take(100, Line::bytes).expect("readable") {
-            lines.extend(some);
-        }
-        let keys: Vec<_> = lines.iter().map(|line| line.key.as_deref()).collect();
-        assert_eq!(keys, [Some(&b"1"[..]), None, None, Some(b"3")]);
-        let warnings = input.warnings();
-        assert_eq!((warnings.keyless, warnings.first_keyless), (2, 2));
+        assert_eq!(keys, [key("1")]);
+        assert!(refusal.is_some_and(|it| it.contains("line 2 has no ';'")));
+        assert_eq!(read(true), (vec![key("1"), None, None, key("3")], None));
     }
 
     #[test]
@@ -253,7 +262,7 @@ mod tests {
             }
         }
 
-        let input = Input::read(None, false, b"whole\n".chain(Broken));
+        let input = Input::read(LineFormat::default(), b"whole\n".chain(Broken));
 
         let first = input.take(100, Line::bytes).expect("a line");
         assert_eq!(first, Some(vec![Line::split(1, b"whole", None)]));
