@@ -44,6 +44,15 @@ impl RecordSizes {
         }
     }
 
+    pub(crate) fn most(&self) -> ByteCount {
+        match self {
+            Self::Fixed(most) | Self::Uniform { most, .. } => *most,
+            Self::Weighted(sizes) => {
+                (sizes.iter().map(|(bytes, _)| *bytes).max()).unwrap_or_default()
+            }
+        }
+    }
+
     pub fn least(&self) -> usize {
         let sizes = self.classes().into_iter().map(|it| it.0);
         sizes.min().unwrap_or_default()

@@ -195,6 +195,29 @@ mod tests {
     }
 
     #[test]
+    fn a_load_that_no_memory_holds_is_refused_with_its_limit() {
+        for (flags, limit) in [
+            ("--record-bytes 1g", "64 MiB"),
+            ("--record-bytes 100..4000000000g", "64 MiB"),
+            ("--record-bytes 100:9,1g:1", "64 MiB"),
+            ("--workload both --groups 1000000", "10,000 consumers"),
+            ("--workload both --groups 200 --consumers 200", "10,000"),
+            ("--partitions 4000000000", "1,000,000 partitions"),
+            ("--producers 4000000000", "1,000,000 each"),
+            ("--idle 4000000000", "1,000,000 each"),
+            ("--in-flight 4000000000", "1,000,000 each"),
+            ("--producers 50000 --partitions 50000", "20,000,000"),
+            ("--keys uniform:4000000000", "50,000,000 keys"),
+        ] {
+            let refusal = variants(flags, &[]).err().unwrap_or_default();
+
+            assert!(refusal.contains(limit), "{flags}: {refusal}");
+        }
+        let large = "--record-bytes 20m --workload both --groups 1000 --partitions 10000";
+        assert_eq!(variants(large, &[]).err(), None);
+    }
+
+    #[test]
     fn every_key_of_a_workload_file_can_be_varied() {
         let values = [
             "1", "100", "true", "both", "relaxed", "lz4", "java", "none", "share", "a=b",

@@ -18,6 +18,17 @@ const REPLICAS_MAX: u16 = 1_000;
 /// Memory limit for the compressed batches of a closed loop: 1 GiB.
 const PRE_ENCODED_BYTES_MAX: u64 = 1 << 30;
 
+/// The most partitions of all topics together.
+const PARTITIONS_MAX: u64 = 1_000_000;
+/// The most producers, idle connections, and requests in flight on one connection.
+const CONNECTIONS_MAX: u32 = 1_000_000;
+/// The most consumers of all groups together, each of which has a thread.
+const CONSUMERS_MAX: u64 = 10_000;
+/// The most pairs of a client and a partition. Each has a position in memory.
+const STREAMS_MAX: u64 = 20_000_000;
+/// The most distinct keys. Each takes 16 bytes in the table from which keys are drawn.
+const KEYS_MAX: u32 = 50_000_000;
+
 /// The periods of bursts. A run keeps an entry for each burst, and a stamp's time wraps at 71 min.
 const BURST_PERIODS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_hours(1);
 /// The lengths of transactions, which must stay below `transaction.max.timeout.ms` (15 minutes).
@@ -29,6 +40,7 @@ const SKEW_MAX: f64 = 10.0;
 impl Plan {
     /// Validates the plan without contacting a broker.
     pub fn check(&self) -> Result<(), LoadError> {
+        self.check_sizes()?;
         self.check_records()?;
         refuse(self.partitions == 0, "at least one partition")?;
         refuse(
@@ -60,13 +72,38 @@ impl Plan {
             "at least one producer, also to fill a topic",
         )?;
         self.check_groups()?;
-        refuse(
-            u64::from(self.all_producers()) * self.all_partitions() > u64::from(u32::MAX),
-            "more than 2^32 streams (producers times partitions)",
-        )?;
         self.check_bursts()?;
         self.check_transactions()?;
         self.check_part()
+    }
+
+    /// Bounds all numbers by which a run allocates memory or starts threads.
+    fn check_sizes(&self) -> Result<(), LoadError> {
+        refuse(
+            self.record_bytes.most() >= thalweg_base::limits::BATCH_BYTES_MAX,
+            "a record must be smaller than 64 MiB, a broker's largest batch: lower record-bytes",
+        )?;
+        refuse(
+            self.all_partitions() > PARTITIONS_MAX,
+            "at most 1,000,000 partitions in all topics together",
+        )?;
+        refuse(
+            self.producers.max(self.idle).max(self.in_flight) > CONNECTIONS_MAX,
+            "producers, idle and in-flight are at most 1,000,000 each",
+        )?;
+        let consumers = u64::from(self.groups) * u64::from(self.consumers.max(1));
+        refuse(
+            consumers > CONSUMERS_MAX,
+            "at most 10,000 consumers in all groups together",
+        )?;
+        refuse(
+            consumers.max(self.all_producers().into()) * self.all_partitions() > STREAMS_MAX,
+            "producers or consumers times partitions are at most 20,000,000",
+        )?;
+        refuse(
+            matches!(self.keys, Keys::Uniform(count) | Keys::Zipf(count, _) if count > KEYS_MAX),
+            "at most 50,000,000 keys",
+        )
     }
 
     fn check_bursts(&self) -> Result<(), LoadError> {
