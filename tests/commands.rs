@@ -5,6 +5,7 @@ mod access;
 mod bootstrap;
 mod durability;
 mod figures;
+mod files;
 mod members;
 mod secured;
 mod security;
@@ -157,7 +158,7 @@ fn records(address: &str, topic: &str) -> Vec<(Value, Value)> {
 }
 
 #[test]
-fn produce_handles_and_reports_a_bom_crlf_and_missing_separators() {
+fn produce_reads_a_bom_and_crlf_and_stops_before_a_missing_separator() {
     let scratch = Scratch::new("commands-files");
     let (broker, address) = start(&scratch);
     let open_and_closed = [("1", "open"), ("2", "closed")];
@@ -170,26 +171,26 @@ fn produce_handles_and_reports_a_bom_crlf_and_missing_separators() {
         r"produce tabs --key-separator \t",
         "1\topen\n2\tclosed\n",
     );
-    let odd = run(
-        &address,
-        "produce odd --key-separator ,",
-        "1;open\n2,closed\n",
-    );
+    let args = "produce odd --key-separator ,";
+    let odd = run(&address, args, "2,closed\n1;open\n3,open\n");
+    run_ok(&address, &format!("{args} --allow-missing-key"), "1;open\n");
     let raw = run(&address, "produce raw --raw", "open\r\n");
 
     let expected = "the byte-order mark at its start was left out; 2 lines ended with \\r\\n: \
                     the \\r was left out; --raw sends every byte";
     assert!(windows.stderr.contains(expected), "{windows:?}");
     assert_eq!(tabs.stderr, "2 records acknowledged.\n");
-    let expected = "1 line has no ',', line 1 first: sent as records without a key";
-    assert!(odd.stderr.contains(expected), "{odd:?}");
+    assert_eq!(odd.code, Some(1), "{odd:?}");
+    for expected in ["line 2 has no ','", "acknowledged before: 1\n"] {
+        assert!(odd.stderr.contains(expected), "{odd:?}");
+    }
     assert_eq!(raw.stderr, "1 record acknowledged.\n");
     assert_eq!(records(&address, "windows"), open_and_closed);
     assert_eq!(records(&address, "tabs"), open_and_closed);
     let without = (Value::Null, "1;open".into());
     assert_eq!(
         records(&address, "odd"),
-        [without, ("2".into(), "closed".into())]
+        [("2".into(), "closed".into()), without]
     );
     assert_eq!(records(&address, "raw"), [(Value::Null, "open\r".into())]);
     assert_eq!(broker.stop().0, Some(0));

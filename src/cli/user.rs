@@ -1,6 +1,5 @@
 //! `thalweg user`: adds, lists and removes users, which are SCRAM credentials (KIP-554).
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
 
@@ -18,6 +17,7 @@ use thalweg_access::jaas::has_placeholder;
 use thalweg_access::sasl::{ITERATIONS, Mechanism, ScramMechanism};
 use thalweg_client::admin::users::{PASSWORD_BYTES_MAX, check_name, mechanism_name};
 use thalweg_client::{Connector, shown};
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_runtime::read_hidden_line;
 use thalweg_tls::random_bytes;
 
@@ -138,7 +138,8 @@ fn password(options: &AddUser) -> Result<Secret, Failure> {
     }
     let (source, read) = match &options.password_file {
         Some(file) => {
-            let read = File::open(file).and_then(first_line);
+            let text = thalweg_files::read_text(file, SETTINGS_BYTES_MAX);
+            let read = (text.map_err(|error| error.cause)).and_then(|it| first_line(it.as_bytes()));
             (file.display().to_string(), read)
         }
         None if io::stdin().is_terminal() => ("the terminal".to_owned(), prompt()),

@@ -3,8 +3,8 @@
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
 //! leaders, coordinators, producing and consuming, the classic group protocol, admin requests.
 //! Must not know: the broker's modules, how flags are parsed.
-//! May use: `base`, `wire`, `access`, `tls`. Used by: `mirror`, `load`, `console`, `server`,
-//! `cli`.
+//! May use: `base`, `wire`, `access`, `files`, `tls`. Used by: `mirror`, `load`, `console`,
+//! `server`, `cli`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use crate::lock;
 use thalweg_access::sasl::{ClientLogin, Mechanism, SaltedPassword, ScramMechanism};
 use thalweg_access::{Secret, jaas};
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_tls::TlsSettings;
 use thalweg_tls::rustls::ClientConfig;
 
@@ -227,8 +228,8 @@ fn token_file(lookup: Lookup<'_>) -> Result<Source, String> {
 
 fn read_token(path: &Path) -> Result<Secret, String> {
     let name = path.display();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("{TOKEN_URL}: cannot read {name}: {error}"))?;
+    let text = thalweg_files::read_text(path, SETTINGS_BYTES_MAX)
+        .map_err(|error| format!("{TOKEN_URL}: cannot read {error}"))?;
     let token = text.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!("{TOKEN_URL}: {name} must contain one token"));

@@ -36,17 +36,21 @@ pub(crate) struct LineOrder<'a> {
 }
 
 impl Payloads {
-    pub fn new(lines: Vec<Vec<u8>>) -> Self {
-        let ends = lines.iter().scan(0, |end, line| {
-            *end += line.len();
-            Some(*end)
-        });
-        Self(Arc::new(Lines {
-            starts: std::iter::once(0).chain(ends).collect(),
-            crcs: lines.iter().map(|it| crc32c(it)).collect(),
-            longest: lines.iter().map(Vec::len).max().unwrap_or(0),
-            bytes: lines.concat(),
-        }))
+    pub fn new(lines: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        let mut all = Lines {
+            bytes: Vec::new(),
+            starts: vec![0],
+            crcs: Vec::new(),
+            longest: 0,
+        };
+        for line in lines {
+            let line = line.as_ref();
+            all.bytes.extend_from_slice(line);
+            all.starts.push(all.bytes.len());
+            all.crcs.push(crc32c(line));
+            all.longest = all.longest.max(line.len());
+        }
+        Self(Arc::new(all))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -3,8 +3,8 @@
 //! Knows: configuration files, the data directory, the machine, ports, peers, certificates, the log
 //! and the audit log.
 //! Must not know: any flags but those of `serve`, how a result is printed, shard internals.
-//! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
-//! `admin`, `shard`, `store`, `client`, `schema`, `console`. Used by: `cli`.
+//! May use: `base`, `wire`, `access`, `files`, `tls`, `runtime`, `glommio`, `journal`, `log`,
+//! `cluster`, `admin`, `shard`, `store`, `client`, `schema`, `console`. Used by: `cli`.
 //!
 //! Each module uses only those that are listed before it. Start reading at `startup::run`.
 

@@ -2,7 +2,7 @@
 //!
 //! Knows: Kafka's `ssl.*` keys, PEM, PKCS12, JKS, X.509, JSON Web Keys.
 //! Must not know: sockets, listeners, Kafka's requests, principals.
-//! May use: `base`. Used by: `client`, `console`, `server`, `cli`.
+//! May use: `base`, `files`. Used by: `client`, `console`, `server`, `cli`.
 //!
 //! rustls verifies certificates and runs the sessions, and every cipher, hash and signature comes
 //! from a library. Only the layouts of the key stores are read here, because the libraries for them

@@ -1,7 +1,6 @@
 //! Kafka's `ssl.*` keys, and those of librdkafka that name certificates.
 
 use std::fmt;
-use std::io::Read;
 use std::path::PathBuf;
 
 use rustls::crypto::CryptoProvider;
@@ -12,9 +11,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use crate::error::TlsError;
 use crate::signatures::with_p521;
 use crate::store::{self, Passwords, Store, StoreError};
-
-/// A bundle of all public CAs has about 200 KiB.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 /// The keys that may give each part, in order of precedence. As in Kafka, text overrides a file.
 const KEY_KEYS: &[&str] = &[
@@ -121,14 +118,11 @@ impl Source {
     }
 
     pub fn load(&self) -> Result<Store, TlsError> {
-        let mut bytes = Vec::new();
-        if let Some(path) = self.path() {
-            std::fs::File::open(path)
-                .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-                .map_err(|error| TlsError::new(self, format!("cannot read it: {error}")))?;
-        } else {
-            bytes.extend_from_slice(self.value.as_bytes());
-        }
+        let bytes = match self.path() {
+            Some(path) => thalweg_files::read_bytes(&path, SETTINGS_BYTES_MAX)
+                .map_err(|error| TlsError::new(self, format!("cannot read it: {}", error.cause)))?,
+            None => self.value.as_bytes().to_vec(),
+        };
         let passwords = Passwords {
             store: self.store_password.as_deref(),
             key: self.key_password.as_deref(),

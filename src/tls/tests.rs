@@ -122,3 +122,22 @@ impl Session {
         format!("{:?}", suite.suite())
     }
 }
+
+#[test]
+fn a_pem_file_may_be_utf_16_but_not_endless() {
+    let authority = Authority::new("ca");
+    let marked = format!("\u{feff}{}", authority.certificate_pem());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .unwrap();
+    let trusting = |path| read(&[("ssl.truststore.location", path)])?.client();
+
+    assert!(trusting(file.path().to_str().unwrap()).is_ok());
+    assert_has(
+        &trusting("/dev/zero").unwrap_err().to_string(),
+        "larger than 16 MiB",
+    );
+}

@@ -1,23 +1,8 @@
-//! Reads text files, writes to standard output, and checks output files before a run.
+//! Writes text files and standard output, and checks output files before a run.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-
-use thalweg_base::ByteCount;
-use thalweg_client::properties::text::unicode;
-
-/// Reads a file of at most `bytes_max`, in UTF-8 or the encoding that its byte-order mark names.
-pub fn read_text(file: &Path, bytes_max: u64) -> Result<String, String> {
-    let fail = |why: String| format!("{}: {why}", file.display());
-    let mut bytes = Vec::new();
-    let read = File::open(file).and_then(|it| it.take(bytes_max + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| fail(error.to_string()))? as u64 > bytes_max {
-        return Err(fail(format!("it is larger than {}", ByteCount(bytes_max))));
-    }
-    let text = unicode(&bytes).map_err(|it| fail(format!("line {}: {}", it.at.line, it.message)));
-    Ok(text?.into_owned())
-}
 
 pub fn write_text(file: &Path, text: &str) -> Result<(), String> {
     fs::write(file, text).map_err(|error| format!("{}: {error}", file.display()))

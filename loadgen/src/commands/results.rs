@@ -344,8 +344,8 @@ impl ResultsArguments {
         let page = page::compose(&self.out)?;
         write_text(&self.out.join("README.md"), &page)?;
         if let Some(readme) = &self.readme {
-            let before =
-                fs::read_to_string(readme).map_err(|e| format!("{}: {e}", readme.display()))?;
+            let before = thalweg_files::read_text(readme, thalweg_files::SETTINGS_BYTES_MAX);
+            let before = before.map_err(|it| it.to_string())?;
             write_text(readme, &page::update_readme(&before, &self.out)?)?;
         }
         Ok(page)

@@ -163,7 +163,7 @@ impl RunArguments {
 
     /// Warns that without load flags the run saturates the broker.
     fn announce_defaults(&self, settings: &Settings) {
-        let has_load = self.preset.is_some() || self.file.is_some() || settings.rate.is_some();
+        let has_load = self.preset.is_some() || settings.rate.is_some() || settings.load.is_some();
         if !has_load && settings.seconds.is_none() && settings.records.is_none() {
             eprintln!(
                 "loadgen: running at full speed for 10 s; choose another load with --rate, \

@@ -1,10 +1,10 @@
 //! The key limits of the machine, and a run's results relative to them.
 
 use std::fmt::Write;
-use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use thalweg_files::{SETTINGS_BYTES_MAX, read_text};
 
 use super::device::DeviceRate;
 
@@ -47,7 +47,7 @@ struct HostPart {
 impl MachineLimits {
     /// Reads the output of `loadgen limits --json`.
     pub fn from_file(file: &Path) -> Result<Self, String> {
-        let text = fs::read_to_string(file).map_err(|e| format!("{}: {e}", file.display()))?;
+        let text = read_text(file, SETTINGS_BYTES_MAX).map_err(|it| it.to_string())?;
         let found: LimitsFile =
             serde_json::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))?;
         Ok(Self::of(&found.flushed, found.host.loopback_gb_s))

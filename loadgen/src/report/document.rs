@@ -7,10 +7,12 @@ use serde::de::IgnoredAny;
 use thalweg_load::process::Machine;
 
 use super::Report;
-use crate::base::files::read_text;
 use crate::workload::settings::Entries;
+use thalweg_base::ByteCount;
+use thalweg_files::read_text;
 
-const FILE_BYTES_MAX: u64 = 1 << 30;
+/// The limit of a file of results.
+pub const FILE_BYTES_MAX: ByteCount = ByteCount::mib(1_024);
 
 #[derive(Deserialize)]
 pub struct Document {
@@ -33,7 +35,7 @@ impl Document {
     pub fn read(file: &Path) -> Result<Self, String> {
         Self::parse(
             &file.display().to_string(),
-            &read_text(file, FILE_BYTES_MAX)?,
+            &read_text(file, FILE_BYTES_MAX).map_err(|it| it.to_string())?,
         )
     }
 

@@ -22,7 +22,7 @@ use thalweg_load::{Guarantees, Outcome, Side};
 
 pub use broker::BrokerReport;
 pub use conditions::{Conditions, warnings_of};
-pub use document::{Document, differences};
+pub use document::{Document, FILE_BYTES_MAX, differences};
 pub use ledger::{GroupReport, LedgerReport};
 pub use overload::Overload;
 pub use part::{Merged, OVERLAP_MIN, PartReport};

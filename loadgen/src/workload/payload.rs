@@ -1,15 +1,21 @@
 //! The file of `--payload-file`, which has one record in each line.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
-use thalweg_base::crc::crc32c;
+use thalweg_base::ByteCount;
+use thalweg_base::crc::crc32c_append;
+use thalweg_client::lock;
+use thalweg_files::read_text;
 use thalweg_load::Payloads;
 
-use crate::base::files::read_text;
-
 /// Every producer thread shares the lines in memory.
-const FILE_BYTES_MAX: u64 = 64 << 20;
+const FILE_BYTES_MAX: ByteCount = ByteCount::mib(64);
+
+/// The files that were read. All combinations and presets of a command share one copy of each.
+static READ: Mutex<BTreeMap<PathBuf, PayloadFile>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone)]
 pub struct PayloadFile {
@@ -19,17 +25,28 @@ pub struct PayloadFile {
 }
 
 impl PayloadFile {
+    /// Reads a file, unless this process has read it before.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let fail = |why| format!("--payload-file: {why}");
-        let text = read_text(path, FILE_BYTES_MAX).map_err(fail)?;
-        let lines = Vec::from_iter(text.split(['\r', '\n']).filter(|it| !it.is_empty()));
-        if lines.is_empty() {
-            return Err(fail(format!("{}: it has no line", path.display())));
+        let mut read = lock(&READ);
+        if !read.contains_key(path) {
+            let file = Self::load(path).map_err(|why| format!("--payload-file: {why}"))?;
+            read.insert(path.to_owned(), file);
         }
-        let checksum = crc32c(lines.join("\n").as_bytes());
+        Ok(read[path].clone())
+    }
+
+    fn load(path: &Path) -> Result<Self, String> {
+        let text = read_text(path, FILE_BYTES_MAX).map_err(|it| it.to_string())?;
+        let lines = || text.split(['\r', '\n']).filter(|it| !it.is_empty());
+        let count = lines().count();
+        if count == 0 {
+            return Err(format!("{}: it has no line", path.display()));
+        }
+        let joined = lines().flat_map(|line| ["\n", line]).skip(1);
+        let checksum = joined.fold(0, |crc, part| crc32c_append(crc, part.as_bytes()));
         Ok(Self {
-            digest: format!("{} lines, CRC-32C {checksum:08x}", lines.len()),
-            lines: Payloads::new(lines.into_iter().map(Vec::from).collect()),
+            digest: format!("{count} lines, CRC-32C {checksum:08x}"),
+            lines: Payloads::new(lines()),
         })
     }
 }
@@ -61,6 +78,20 @@ mod tests {
             assert_eq!(read(saved).as_ref(), Ok(&clean));
         }
         assert_ne!(read("größe\n[]\n".as_bytes()), Ok(clean));
+    }
+
+    #[test]
+    fn a_file_is_read_only_once() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "a\nb\n").unwrap();
+        let path = file.path().to_owned();
+        let first = PayloadFile::read(&path).unwrap().digest;
+
+        drop(file);
+
+        let checksum = thalweg_base::crc::crc32c(b"a\nb");
+        assert_eq!(first, format!("2 lines, CRC-32C {checksum:08x}"));
+        assert_eq!(PayloadFile::read(&path).map(|it| it.digest), Ok(first));
     }
 
     #[test]

@@ -13,19 +13,17 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use thalweg_client::admin::durability::Durability;
 use thalweg_client::values::byte_count::parse_bytes;
+use thalweg_files::{SETTINGS_BYTES_MAX, read_text};
 use thalweg_load::Workload;
 
 pub use effective::Entries;
 
 use super::payload::PayloadFile;
-use crate::base::files::read_text;
 use crate::base::numbers::{
     acks_in_toml, count_in_toml, parse_acks, parse_count, parse_milliseconds, parse_rate,
     parse_seconds, rate_in_toml, seconds_in_toml,
 };
 use crate::workload::values::{Compression, KeyChoice, Lengths, bytes_in_toml};
-
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The kind of workload.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
@@ -253,9 +251,16 @@ pub struct Settings {
 impl Settings {
     /// Reads a workload file. Its `payload-file` is relative to its own directory.
     pub fn from_file(file: &Path) -> Result<Self, String> {
-        let text = read_text(file, FILE_BYTES_MAX)?;
+        let text = read_text(file, SETTINGS_BYTES_MAX).map_err(|it| it.to_string())?;
         let mut read: Self =
             toml::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))?;
+        // All defaults together are a load at full speed, which an empty file has not asked for.
+        if read.entries().is_empty() {
+            return Err(format!(
+                "{}: it has no key; write a load such as rate = \"5k\"",
+                file.display()
+            ));
+        }
         let directory = file.parent().unwrap_or(file);
         read.payload_file = read.payload_file.map(|it| directory.join(it));
         Ok(read)

@@ -4,17 +4,16 @@
 //! them.
 
 use std::collections::HashSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches};
 
 use crate::command_config::CommandConfig;
 use crate::{Failure, hint, paths};
-use encoding_rs_io::DecodeReaderBytes;
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_schema::{
     Choice, Chosen, DecodeError, Decoded, Decoder, EXCEEDS_LIMIT, FORMAT_NAMES, Frame, Part,
-    RecordLimits, SCHEMA_BYTES_MAX, guess_otlp,
+    RecordLimits, guess_otlp,
 };
 use thalweg_server::http::schema_registry::{self, BEARER_SOURCE, BEARER_TOKEN, USER_INFO};
 use thalweg_wire::batch::Record;
@@ -265,12 +264,8 @@ impl Decoding {
     }
 }
 
-/// Reads a file, or enough of it to show that it is too large.
+/// Reads a schema. Like `protoc`, it accepts comments that are not UTF-8.
 fn read_schema(path: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path);
-    let text = file.map(|it| DecodeReaderBytes::new(it).take(SCHEMA_BYTES_MAX as u64 + 1));
-    let read = text.and_then(|mut it| it.read_to_end(&mut bytes));
-    read.map_err(|error| Failure::config(format!("cannot read {}: {error}", path.display())))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    let text = thalweg_files::read_text_or_latin_1(path, SETTINGS_BYTES_MAX);
+    text.map_err(|error| Failure::config(format!("cannot read {error}")))
 }

@@ -3,15 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::description::offset_name;
 use crate::arguments::{Broker, Output};
 use crate::table::Table;
 use crate::time::parse_time;
 use crate::{Failure, print_line};
+use thalweg_base::{ByteCount, Quoted};
 use thalweg_client::Connector;
 use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, Outdated, ResetOffsets, ResetTo};
+
+/// The limit of `--from-file`, which is enough for about a million partitions.
+const PREVIEW_BYTES_MAX: ByteCount = ByteCount::mib(128);
 
 /// Flags of `group reset-offsets`, named as in `kafka-consumer-groups.sh`.
 #[derive(Args, Clone, Debug)]
@@ -62,6 +67,21 @@ pub struct Reset {
     pub execute: bool,
     #[command(flatten)]
     pub broker: Broker,
+}
+
+/// What a dry run prints as JSON.
+#[derive(Deserialize)]
+struct SavedPreview {
+    group: String,
+    offsets: Vec<SavedOffset>,
+}
+
+#[derive(Deserialize)]
+struct SavedOffset {
+    topic: String,
+    partition: i32,
+    was: Option<i64>,
+    offset: i64,
 }
 
 impl Reset {
@@ -128,17 +148,61 @@ impl Reset {
 
 /// Reads what a dry run for `group` has printed as JSON.
 fn read_preview(path: &Path, group: &str) -> Result<ResetOffsets, Failure> {
-    let refusal = |why: &str| Failure::usage(format!("--from-file {}: {why}", path.display()));
-    let bytes = std::fs::read(path).map_err(|error| refusal(&error.to_string()))?;
-    let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    let parse = || {
-        let mut preview = ResetOffsets::default();
-        for row in saved["offsets"].as_array()? {
-            let partition = row["partition"].as_i64()?.try_into().ok()?;
-            let at = (row["topic"].as_str()?.to_owned(), partition);
-            preview.add(at, row["was"].as_i64(), row["offset"].as_i64()?);
+    let text = thalweg_files::read_text(path, PREVIEW_BYTES_MAX).map_err(|it| it.cause.to_string());
+    let preview = text.and_then(|text| parse_preview(&text, group));
+    preview.map_err(|why| Failure::usage(format!("--from-file {}: {why}", path.display())))
+}
+
+fn parse_preview(text: &str, group: &str) -> Result<ResetOffsets, String> {
+    let saved: SavedPreview = serde_json::from_str(text)
+        .map_err(|error| format!("{error}; save a dry run with --output json"))?;
+    if saved.group != group {
+        let (theirs, ours) = (Quoted(&saved.group), Quoted(group));
+        return Err(format!(
+            "it is a dry run for the group {theirs}, not {ours}"
+        ));
+    }
+    let mut preview = ResetOffsets::default();
+    for row in saved.offsets {
+        preview.add((row.topic, row.partition), row.was, row.offset);
+    }
+    Ok(preview)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAVED: &str = r#"{"group": "g", "executed": false,
+        "offsets": [{"topic": "t", "partition": 0, "was": null, "offset": 7}]}"#;
+
+    fn read(bytes: &[u8]) -> Result<Vec<i64>, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        let preview = read_preview(file.path(), "g").map_err(|it| it.message)?;
+        Ok(preview.targets.into_values().collect())
+    }
+
+    #[test]
+    fn a_dry_run_is_read_however_the_shell_has_saved_it() {
+        let marked = format!("\u{feff}{SAVED}\r\n");
+        let utf_16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+
+        for bytes in [SAVED.as_bytes(), marked.as_bytes(), &utf_16] {
+            assert_eq!(read(bytes), Ok(vec![7]));
         }
-        (saved["group"] == group).then_some(preview)
-    };
-    parse().ok_or_else(|| refusal("it is not what a dry run for this group prints as JSON"))
+    }
+
+    #[test]
+    fn a_refusal_names_the_cause_and_the_line() {
+        for (old, new, cause) in [
+            ("7}", "7,}", "trailing comma at line 2"),
+            ("\"offset\"", "\"new\"", "missing field `offset` at line 2"),
+            ("\"g\"", "\"h\"", "for the group 'h', not 'g'"),
+        ] {
+            let refusal = read(SAVED.replace(old, new).as_bytes()).unwrap_err();
+
+            assert!(refusal.contains(cause), "{refusal}");
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::Failure;
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 const SECRET_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
@@ -44,7 +45,8 @@ impl Directory {
 
     pub fn read(&self, name: &str) -> Result<String, Failure> {
         let path = self.0.join(name);
-        fs::read_to_string(&path).map_err(|error| failure("read", &path, &error))
+        let text = thalweg_files::read_text(&path, SETTINGS_BYTES_MAX);
+        text.map_err(|error| failure("read", &path, &error.cause))
     }
 
     pub fn write_public(&self, name: &str, text: &str) -> Result<(), Failure> {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::providers::Providers;
-use super::text::unicode_or_latin_1;
-use super::{ConfigFileError, entries_of_properties};
+use super::{ConfigFileError, parse};
 use crate::ClientSecurity;
 use thalweg_access::Secret;
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 /// A file of client properties.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ impl ClientProperties {
         let fail = |why: String| format!("--command-config {}: {why}", path.display());
         // The parser's own messages quote the text, which may be a password.
         let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
-        let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
-        unicode_or_latin_1(&bytes).map_err(|error| fail(error.message))?;
-        let mut entries = entries_of_properties(&bytes).map_err(invalid)?;
+        let text = thalweg_files::read_text_or_latin_1(path, SETTINGS_BYTES_MAX);
+        let text = text.map_err(|error| fail(error.cause.to_string()))?;
+        let mut entries = parse(&text, |_| true).map_err(invalid)?;
         // As in Kafka, `${...}` is plain text unless the file declares providers.
         if entries.iter().any(|it| it.key == "config.providers") {
             let providers = Providers::of(&entries).map_err(|error| fail(error.message))?;

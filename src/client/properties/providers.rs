@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{ConfigFileError, Entry, entries_of_properties};
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 const LIST: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -113,8 +114,9 @@ impl Providers {
             }
             (Provider::File, Some((path, key))) => of_file(Path::new(path), key),
             (Provider::Directory, Some((path, name))) => {
-                let text = std::fs::read_to_string(Path::new(path).join(name));
-                text.map_err(|error| error.to_string())
+                let text =
+                    thalweg_files::read_text(&Path::new(path).join(name), SETTINGS_BYTES_MAX);
+                text.map_err(|error| error.cause.to_string())
             }
             (Provider::File | Provider::Directory, None) => Err("it has no path".to_owned()),
         };
@@ -123,8 +125,9 @@ impl Providers {
 }
 
 fn of_file(path: &Path, key: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let entries = entries_of_properties(&bytes).map_err(|error| error.message)?;
+    let bytes = thalweg_files::read_bytes(path, SETTINGS_BYTES_MAX);
+    let entries = entries_of_properties(&bytes.map_err(|error| error.cause.to_string())?);
+    let entries = entries.map_err(|it| format!("line {}: {}", it.at.line, it.message))?;
     let entry = entries.into_iter().rev().find(|entry| entry.key == key);
     entry
         .map(|entry| entry.value)

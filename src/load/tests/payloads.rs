@@ -91,9 +91,7 @@ fn a_changed_line_fails_the_ledger() {
 
 #[test]
 fn payloads_and_skews_that_cannot_be_sent_are_refused() {
-    check_refused("no line", |it| {
-        it.payloads = Some(Payloads::new(Vec::new()))
-    });
+    check_refused("no line", |it| it.payloads = Some(Payloads::new([""; 0])));
     check_refused("8 MiB", |it| {
         it.payloads = Some(Payloads::new(vec![vec![0; 8 << 20]]))
     });

@@ -240,9 +240,9 @@ mod tests {
     fn the_acls_that_stop_the_producers_leave_a_topic_as_open_as_they_say() {
         let fence = (Permission::Deny, Operation::Write);
         let open = (Permission::Allow, Operation::All);
-        let check = |acls| exposure(Rule::Unknown, acls, Rule::OpenWithoutAcl);
+        let check = |acls: &[_]| exposure(Rule::Unknown, acls, Rule::OpenWithoutAcl);
 
-        assert_eq!(check(&[fence, open][..]), None);
-        assert_eq!(check(&[fence][..]), Some(Exposure::NoAcl));
+        assert_eq!(check(&[fence, open]), None);
+        assert_eq!(check(&[fence]), Some(Exposure::NoAcl));
     }
 }

@@ -7,6 +7,7 @@ use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::listeners::ADVERTISED;
 use thalweg_base::failure::Failure;
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 use super::set;
 
@@ -55,7 +56,7 @@ pub fn read_stores(
         let path = Path::new(SECRETS_DIRECTORY).join(name.trim());
         let is_password = key.ends_with(".password");
         let value = match is_password {
-            true => std::fs::read_to_string(&path),
+            true => thalweg_files::read_text(&path, SETTINGS_BYTES_MAX).map_err(|it| it.cause),
             false => path.metadata().map(|_| path.display().to_string()),
         };
         let is_required = has_tls && (has_client_auth || !key.contains("truststore"));

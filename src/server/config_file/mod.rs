@@ -23,6 +23,7 @@ use thalweg_admin::tier_table::STORE_URL;
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 use thalweg_base::failure::Failure;
 use thalweg_client::properties::{self, position_in, text};
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 use crate::values::byte_count::without_unit;
 use providers::{Providers, is_provider_key};
@@ -101,8 +102,8 @@ pub fn read(
     config: &mut BrokerConfig,
 ) -> Result<(Vec<String>, KeyPositions), Failure> {
     let name = path.display();
-    let bytes = std::fs::read(path)
-        .map_err(|error| Failure::config(format!("cannot read --config {name}: {error}")))?;
+    let bytes = thalweg_files::read_bytes(path, SETTINGS_BYTES_MAX)
+        .map_err(|error| Failure::config(format!("cannot read --config {error}")))?;
     let extension = path.extension().and_then(|extension| extension.to_str());
     let extension = extension.map(str::to_ascii_lowercase);
     let (read, policy) = match extension.as_deref() {

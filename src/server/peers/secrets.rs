@@ -5,6 +5,7 @@
 
 use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::BrokerConfig;
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_shard::{ClusterConfig, Peer};
 
 use super::are_on_loopback;
@@ -108,8 +109,8 @@ fn is_placeholder(secret: &[u8]) -> bool {
 /// Reads the secret file. Without a file, returns an empty secret if all peers are on loopback.
 pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
     if let Some(file) = file {
-        let read = std::fs::read(file);
-        let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
+        let read = thalweg_files::read_bytes(file.as_ref(), SETTINGS_BYTES_MAX);
+        let secret = read.map_err(|error| format!("peer.secret.file {error}"))?;
         let secrets = Secrets::of(&secret);
         return if without_byte_order_mark(&secrets.own).is_empty() {
             Err(format!("peer.secret.file {file} is empty"))

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use thalweg_admin::{BrokerConfig, ListenAt};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Metric, Reading, WallMs};
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_runtime::TlsProvider;
 use thalweg_tls::rustls::{self, ServerConnection};
 use thalweg_tls::{CertificateInfo, ClientAuth, ServerTls, TlsSettings, wall_time};
@@ -285,7 +286,8 @@ fn content(files: &[PathBuf]) -> Content {
     let mut hash = Sha256::new();
     for path in files {
         // An unreadable file counts as empty. Loading it reports the cause.
-        hash.update(Sha256::digest(std::fs::read(path).unwrap_or_default()));
+        let bytes = thalweg_files::read_bytes(path, SETTINGS_BYTES_MAX);
+        hash.update(Sha256::digest(bytes.unwrap_or_default()));
     }
     hash.finalize().into()
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use thalweg_access::sasl::TokenVerifier;
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_tls::jwt::{JwtError, KeySet};
 
 use super::http::Http;
@@ -150,7 +151,9 @@ fn refresh(
 impl Source {
     fn read(&self) -> Result<Vec<u8>, String> {
         match self {
-            Self::File(path) => std::fs::read(path).map_err(|error| error.to_string()),
+            Self::File(path) => thalweg_files::read_text(path, SETTINGS_BYTES_MAX)
+                .map(String::into_bytes)
+                .map_err(|error| error.cause.to_string()),
             Self::Http(http) => http.get(),
         }
     }

@@ -3,7 +3,7 @@
 use thalweg_access::jaas::{self, LoginModule};
 use thalweg_access::sasl::{Mechanism, SaslConfig};
 use thalweg_base::Quoted;
-use thalweg_client::properties::text;
+use thalweg_files::SETTINGS_BYTES_MAX;
 
 use super::keys::{JAAS_CONFIG, Keys, value};
 use super::oauth;
@@ -122,9 +122,8 @@ fn login_modules(keys: Keys<'_>) -> Result<Vec<LoginModule>, String> {
 /// Reads a listener's section of the JAAS file: `name.KafkaServer`, else `KafkaServer`. Its
 /// placeholders are replaced by the system properties of `KAFKA_OPTS`.
 fn section(path: &str, listener: &str) -> Result<Vec<LoginModule>, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text =
-        text::unicode(&bytes).map_err(|it| format!("line {}: {}", it.at.line, it.message))?;
+    let text = thalweg_files::read_text(path.as_ref(), SETTINGS_BYTES_MAX);
+    let text = text.map_err(|error| error.cause.to_string())?;
     let mut sections = jaas::parse_file(&text).map_err(|error| error.to_string())?;
     let prefixed = format!("{}.{SECTION}", listener.to_ascii_lowercase());
     let found = sections.remove(&prefixed).or(sections.remove(SECTION));

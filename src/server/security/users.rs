@@ -8,6 +8,7 @@ use thalweg_access::Secret;
 use thalweg_access::jaas::has_placeholder;
 use thalweg_access::sasl::{ITERATIONS, PasswordScope, ScramCredential, ScramMechanism, Users};
 use thalweg_admin::BrokerConfig;
+use thalweg_files::SETTINGS_BYTES_MAX;
 use thalweg_shard::{ClusterConfig, Manifest};
 use thalweg_tls::random_bytes;
 
@@ -28,7 +29,8 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
         let message = format!("{USERS_FILE} {path}: {cause}; {remedy}");
         has_data.then(Users::new).ok_or(message)
     };
-    let bytes = match std::fs::read(path) {
+    let read = thalweg_files::read_bytes(path.as_ref(), SETTINGS_BYTES_MAX);
+    let bytes = match read.map_err(|error| error.cause) {
         Err(error) if error.kind() == ErrorKind::NotFound => return without_users(&error),
         read => read.map_err(|error| format!("{USERS_FILE} {path}: {error}"))?,
     };

@@ -63,7 +63,7 @@ pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, StoreError>
             Ok(store)
         }
         [0x30, 0x80..=0x84, ..] => pkcs12::read(bytes, passwords),
-        _ => pem::read(&String::from_utf8_lossy(bytes), passwords),
+        _ => pem::read(&thalweg_files::text::lossy(bytes), passwords),
     }
 }
 

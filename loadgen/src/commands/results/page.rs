@@ -7,7 +7,6 @@ mod front;
 mod table;
 
 use std::fmt::Write;
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -23,7 +22,7 @@ use crate::brokers::spec::{RELAXED, THALWEG};
 use crate::experiment::perf_tools::APACHE_TOOLS;
 use crate::limits::{Baseline, FloorKind};
 use crate::render::plot::{Formats, OverTime};
-use crate::report::{Report, with_cluster_note};
+use crate::report::{FILE_BYTES_MAX, Report, with_cluster_note};
 use crate::workload::presets::{JAVA_PRESET, is_java_preset};
 use crate::workload::presets::{Preset, REPLAY};
 use crate::workload::settings::{Kind, Settings};
@@ -183,10 +182,10 @@ fn chart(directory: &Path, label: &str, name: &str) -> String {
 
 /// Reads a file. Returns `None` if it does not exist.
 fn read(file: &Path) -> Result<Option<String>, String> {
-    match fs::read_to_string(file) {
+    match thalweg_files::read_text(file, FILE_BYTES_MAX) {
         Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("{}: {error}", file.display())),
+        Err(error) if error.cause.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -163,6 +163,18 @@ fn the_workload_files_that_are_shipped_can_be_run() {
 }
 
 #[test]
+fn a_workload_file_without_a_key_is_refused() {
+    for text in ["", "\u{feff}\r\n", "# rate = 5"] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+
+        let refusal = Settings::from_file(file.path()).unwrap_err();
+
+        assert!(refusal.contains("it has no key"), "{refusal}");
+    }
+}
+
+#[test]
 fn the_replicas_flag_replaces_only_the_acks_1_of_a_preset() {
     for (file, preset, replicas, expected) in [
         ("acks = -1", "two-million", 1, -1),

@@ -1,4 +1,4 @@
-//! Decodes a configuration file: UTF-8, UTF-16 with a byte-order mark, and Latin-1.
+//! Decodes a file: UTF-8, UTF-16 with a byte-order mark, and Latin-1.
 
 use std::borrow::Cow;
 
@@ -40,6 +40,13 @@ pub fn unicode_or_latin_1(bytes: &[u8]) -> Result<Text<'_>, ConfigFileError> {
         content,
         is_latin_1,
     })
+}
+
+/// Decodes like `unicode`, but replaces what is invalid. This is for PEM, of which only the ASCII
+/// sections count.
+pub fn lossy(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, ..) = UTF_8.decode(bytes);
+    text
 }
 
 fn reject_zero(text: &str) -> Result<(), ConfigFileError> {
