@@ -1,12 +1,12 @@
 //! Keeps `acks=all` from meaning one disk because of a demotion.
 //!
-//! Take three replicas and a min ISR of 1. C is demoted and leaves the ISR, and then B fails. Without
-//! the demotion, C would still be in the ISR, and every commit would wait for it. Now the leader is
-//! alone, and could commit alone until C has copied its backlog. So it waits for C all the same,
-//! which also lets C catch up and rejoin.
+//! Take three replicas and a min ISR of 1. C is demoted and leaves the ISR, and then B fails.
+//! Without the demotion, C would still be in the ISR, and every commit would wait for it. Now the
+//! leader is alone, and could commit alone until C has copied its backlog. So it waits for C all
+//! the same, which also lets C catch up and rejoin.
 //!
-//! The wait ends if C would have left the ISR anyway, because it has stopped acknowledging. A min ISR
-//! of 1 then allows the leader to commit alone, as it does without a demotion.
+//! The wait ends if C would have left the ISR anyway, because it has stopped acknowledging. A min
+//! ISR of 1 then allows the leader to commit alone, as it does without a demotion.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The controller's decision on which nodes are slow, and which are well again.
 //!
-//! `guards` has the rule. A node is named as soon as the rule finds it slow, and taken back once the
-//! same rule has found it well for long enough. This file keeps the reports and those times.
+//! `guards` has the rule. A node is named as soon as the rule finds it slow, and taken back once
+//! the same rule has found it well for long enough. This file keeps the reports and those times.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use super::report::{LatencyReport, WINDOW};
 use crate::command::Command;
 use crate::demotion::ConditionCommand;
 use crate::metadata::Metadata;
-use thalweg_base::condition::{Condition, DemotedBy, SlowCause};
+use thalweg_base::condition::{Condition, SlowCause};
 use thalweg_base::{NodeId, Now, Span, Ticks};
 
 /// A report is evidence about other nodes for this long.
@@ -76,7 +76,7 @@ impl SlowNodeDetector {
             }
         }
         let awaits_demotion = |(node, history): (&NodeId, &History)| {
-            may_demote && history.cause().is_some() && !metadata.is_demoted(*node)
+            history.cause().is_some() && !metadata.is_demoted(*node)
         };
         let is_demotion_needed = self.nodes.iter().any(awaits_demotion);
         for (node, history) in &self.nodes {
@@ -127,7 +127,8 @@ impl History {
         self.verdict?.cause
     }
 
-    /// Returns the command for this node. `is_demotion_needed` says that a slow node is not demoted.
+    /// Returns the command for this node. `is_demotion_needed` says that a slow node is not
+    /// demoted.
     fn command(
         &self,
         condition: Condition,
@@ -135,20 +136,19 @@ impl History {
         is_demotion_needed: bool,
         now: Now,
     ) -> Option<ConditionCommand> {
-        let has_demotion = condition.demoted_by == Some(DemotedBy::Controller);
-        // Only one node is demoted, so a well one makes way for a slow one at once.
-        let wait = match has_demotion && is_demotion_needed {
-            true => Span(0),
-            false => Span(WINDOW.0 << condition.relapses.min(DOUBLINGS_MAX)),
-        };
+        let wait = Span(WINDOW.0 << condition.relapses.min(DOUBLINGS_MAX));
         if (self.well_since).is_some_and(|at| now.ticks.since(at) >= wait) {
             return Some(ConditionCommand::Recovered { at: now.wall });
         }
+        // Only one node is demoted, so a well one makes way for a slow one at once. It keeps its
+        // name, because its reports would make the slow one look ordinary.
+        let makes_way = is_demotion_needed && self.well_since.is_some();
+        let keeps_demotion = condition.demoted_by.is_some() && !makes_way;
         // The network is blamed for want of another cause, which may be reported later.
         let known = condition.slow.filter(|it| *it != SlowCause::Network);
         Some(ConditionCommand::Slow {
             cause: known.or(self.cause()).or(condition.slow)?,
-            may_demote: may_demote && (has_demotion || self.cause().is_some()),
+            may_demote: may_demote && (keeps_demotion || self.cause().is_some()),
             at: now.wall,
         })
     }

@@ -37,8 +37,8 @@ impl Evidence<'_> {
         times.map(time).max().unwrap_or(0)
     }
 
-    /// Returns whether this node is compared with `other`. A named node is no yardstick, because its
-    /// reports still contain its slow time.
+    /// Returns whether this node is compared with `other`. A named node is no yardstick, because
+    /// its reports still contain its slow time.
     pub fn is_compared(&self, other: NodeId) -> bool {
         other != self.node && !self.metadata.is_slow(other)
     }

@@ -205,7 +205,9 @@ fn are_links_slow(node: &Evidence<'_>) -> bool {
         _ if accusers(|it| it.queued_ms).len() > 1 => true,
         [] => false,
         // Without a third node, one slow link can confirm a verdict, but not give one.
-        [_] if node.witnesses.len() == 1 => is_named(node),
+        [_] if node.witnesses.len() == 1 => {
+            node.metadata.condition(node.node).slow == Some(Network)
+        }
         // If A and B accuse each other, blame the one whose link to a third node is slow too. That
         // link may be idle, so half the threshold suffices.
         [only] => {

@@ -130,20 +130,17 @@ fn stands_out(delay: Span, others: impl Iterator<Item = Span>) -> bool {
 /// Returns whether a ping to one peer seems to be lost, while another peer answers at once.
 fn is_retransmitting(peers: &[PeerSample]) -> bool {
     let well = peers.iter().filter(|it| it.is_live && !it.is_slow);
-    let mut delays = well.filter_map(PeerSample::ping_delay);
-    delays.clone().any(|it| it >= RETRANSMIT_MIN) && delays.any(|it| it < DELAY_MIN)
+    let mut pings = well.filter_map(|it| it.ping);
+    let is_lost = |it: PingSample| it.delay.min(it.stalled) >= RETRANSMIT_MIN;
+    pings.clone().any(is_lost) && pings.any(|it| it.delay < DELAY_MIN)
 }
 
 impl PeerSample {
-    fn ping_delay(&self) -> Option<Span> {
-        Some(self.ping?.delay)
-    }
-
     /// Returns whether the peer alone is late. `write` is the time of the local disk.
     fn is_late(&self, all: &[Self], write: Span) -> bool {
         let others = || (all.iter()).filter(|it| it.node != self.node && !it.is_slow);
         let acks = others().filter_map(|it| Some(it.ack?.delay)).chain([write]);
-        let pings = others().filter_map(Self::ping_delay);
+        let pings = others().filter_map(|it| Some(it.ping?.delay));
         (self.ack).is_some_and(|it| it.stalled < STALL_MAX && stands_out(it.delay, acks))
             || (self.ping).is_some_and(|it| it.stalled < STALL_MAX && stands_out(it.delay, pings))
     }

@@ -88,8 +88,8 @@ impl LatencyReport {
         self.receive_rate = self.receive_rate.saturating_add(other.receive_rate);
     }
 
-    /// Returns the nodes that have been late since `before`, the previous report of the node `from`.
-    /// The sums alone would not show for a whole `WINDOW` that a fault has ended.
+    /// Returns the nodes that have been late since `before`, the previous report of the node
+    /// `from`. The sums alone would not show for a whole `WINDOW` that a fault has ended.
     pub(super) fn later_than(&self, before: &Self, from: NodeId) -> impl Iterator<Item = NodeId> {
         let is_late = self.late_ms > before.late_ms || self.paused_ms > before.paused_ms;
         let late_peers = self.peers.iter().filter(|(peer, now)| {

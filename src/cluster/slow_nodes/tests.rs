@@ -100,7 +100,8 @@ fn delay_acks(peer: &mut PeerSample, ms: u64) {
 
 fn delay_link(peer: &mut PeerSample) {
     delay_acks(peer, 200);
-    peer.ping.get_or_insert_default().delay = Span::millis(200);
+    let (delay, stalled) = (Span::millis(200), Span::millis(200));
+    peer.ping = Some(PingSample { delay, stalled });
 }
 
 fn slow_disk_of(node: NodeId, observer: NodeId, local: &mut LocalSample, peers: &mut [PeerSample]) {
@@ -114,7 +115,8 @@ fn slow_disk(observer: NodeId, local: &mut LocalSample, peers: &mut [PeerSample]
 
 fn no_fault(_: NodeId, _: &mut LocalSample, _: &mut [PeerSample], _: u64) {}
 
-/// Delays all links of `SICK`, which sends `OWN` kilobytes a second, while the others send `OTHERS`.
+/// Delays all links of `SICK`, which sends `OWN` kilobytes a second, while the others send
+/// `OTHERS`.
 fn slow_links<const OWN: u64, const OTHERS: u64>(
     observer: NodeId,
     local: &mut LocalSample,

@@ -1,7 +1,7 @@
 //! Nodes that are slow, demoted or overloaded.
 //!
-//! `random`, `survival`, `equal_machines` and `recovery` check invariants on the clusters that `run`
-//! draws. `demotion` and `overload` are scripts. `load` and `consumer` are their clients.
+//! `random`, `survival`, `equal_machines` and `recovery` check invariants on the clusters that
+//! `run` draws. `demotion` and `overload` are scripts. `load` and `consumer` are their clients.
 
 mod consumer;
 mod demotion;

@@ -62,7 +62,13 @@ fn a_well_node_does_not_keep_the_demotion_from_a_sick_one() {
         let sickness = pick(&mut run.random, &SEVERE);
         run.sicken_until_named(first, sickness);
         run.cure(first);
-        (run.load).run_for(Span::seconds(pick(&mut run.random, &[3, 6, 11])));
+        // A node that flaps looks well between its pauses, so only 10 s show that this has ended.
+        let ends = if sickness == Sickness::Flapping {
+            10
+        } else {
+            0
+        };
+        (run.load).run_for(Span::seconds(ends + pick(&mut run.random, &[1, 4, 11])));
         let (second, sickness) = (run.pick_second_replica(first), run.draw_sickness());
 
         run.sicken(second, sickness);

@@ -9,8 +9,8 @@ use simulator::cluster::random::scenario::pick;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 
-/// A slow node serves once it has copied its backlog. The longest is that of five producers in 11 s,
-/// which takes 110 s at half the rate of one.
+/// A slow node serves once it has copied its backlog. The longest is that of five producers in 11
+/// s, which takes 110 s at half the rate of one.
 const OUTAGE_MAX: Span = Span::seconds(150);
 
 #[derive(Clone, Copy, Debug)]
