@@ -82,7 +82,7 @@ pub enum Proposer {
     /// A request to cordon a node, to end that, or to start the balancer.
     BalanceCommand(Box<BalanceCommandCall>),
     /// An UpdateFeatures request.
-    Features(Box<RequestContext>),
+    Features(Box<update_features::FeaturesCall>),
     /// A change of users, ACLs or quotas.
     Security(Box<SecurityCall>),
     /// The commands of a listener update, which shard 0 proposes.
@@ -304,9 +304,7 @@ impl Shard {
             Proposer::AlterConfigs(call) => self.send_frame(call.context, call.finish(&outcomes)),
             Proposer::ElectLeaders(call) => self.continue_election(call, &outcomes),
             Proposer::Reassign(call) => self.continue_reassignment(call, &outcomes),
-            Proposer::Features(context) => {
-                self.respond(*context, &update_features::decided(&outcomes))
-            }
+            Proposer::Features(call) => self.respond(call.context, &call.decided(&outcomes)),
             Proposer::Security(call) => self.finish_security_call(*call, &outcomes),
             Proposer::ProducerIdBlock => self.on_producer_id_block(&outcomes),
             Proposer::ListenerUpdate => {

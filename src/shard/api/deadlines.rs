@@ -53,7 +53,7 @@ impl Proposer {
             Self::InternalTopics(waiting) => Some(&waiting.context),
             Self::Member(call) => Some(&call.context),
             Self::BalanceCommand(call) => Some(&call.context),
-            Self::Features(context) => Some(context),
+            Self::Features(call) => Some(&call.context),
             Self::Security(call) => Some(&call.context),
             // The node's own commands name the state that they are based on, or are safe late.
             Self::ProducerIdBlock

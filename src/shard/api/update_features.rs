@@ -9,6 +9,7 @@ use thalweg_base::Quoted;
 use thalweg_cluster::{Command, ConfigEdit, Edit};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::update_features_request::FeatureUpdateKey;
+use thalweg_wire::messages::update_features_response::UpdatableFeatureResult;
 use thalweg_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::error::ApiError;
@@ -18,6 +19,29 @@ use super::features::{FEATURES, features};
 const UPGRADE_TYPE_SINCE: i16 = 1;
 const UPGRADE: i8 = 1;
 
+/// The last version whose response has a result for each feature. Without one, the Java client
+/// before 4.0 reports that the update has failed.
+const RESULTS_UNTIL: i16 = 1;
+
+/// An UpdateFeatures request that waits for the controller.
+#[derive(Debug)]
+pub struct FeaturesCall {
+    pub context: RequestContext,
+    success: UpdateFeaturesResponse,
+}
+
+impl FeaturesCall {
+    /// Builds the response from the controller's decision.
+    pub fn decided(self, outcomes: &[Outcome]) -> UpdateFeaturesResponse {
+        let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+        match refusal.map(ApiError::from) {
+            Some(error) if error.code != ErrorCode::None => UpdateFeaturesResponse::of_error(error),
+            // Changing nothing is not an error.
+            _ => self.success,
+        }
+    }
+}
+
 impl Shard {
     pub(super) fn update_features(
         &mut self,
@@ -26,6 +50,14 @@ impl Shard {
     ) {
         let version = context.to.version;
         let updates = request.feature_updates.iter();
+        let mut success = UpdateFeaturesResponse::of_error(ApiError::NONE);
+        if version <= RESULTS_UNTIL {
+            let results = updates.clone().map(|update| {
+                let result = UpdatableFeatureResult::default().with_error_message(None);
+                result.with_feature(update.feature.clone())
+            });
+            success.results = results.collect();
+        }
         let edits = updates.map(|update| feature_edit(&self.view(), update, version));
         match edits.collect::<Result<Vec<_>, _>>() {
             Err(why) => {
@@ -33,12 +65,13 @@ impl Shard {
                 self.respond(context, &UpdateFeaturesResponse::of_error(error));
             }
             Ok(edits) if edits.is_empty() || request.validate_only => {
-                self.respond(context, &UpdateFeaturesResponse::of_error(ApiError::NONE));
+                self.respond(context, &success);
             }
             Ok(edits) => {
                 let scope = FEATURES;
                 let command = Command::EditBrokerConfig { scope, edits };
-                self.propose(vec![command], Proposer::Features(Box::new(context)));
+                let call = Box::new(FeaturesCall { context, success });
+                self.propose(vec![command], Proposer::Features(call));
             }
         }
     }
@@ -81,11 +114,4 @@ fn feature_edit(
         name: feature.name.to_owned(),
         what: Edit::Set(level.to_string()),
     })
-}
-
-/// Builds the response from the controller's decision.
-pub fn decided(outcomes: &[Outcome]) -> UpdateFeaturesResponse {
-    let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
-    // Changing nothing is not an error.
-    UpdateFeaturesResponse::of_error(refusal.map_or(ApiError::NONE, ApiError::from))
 }

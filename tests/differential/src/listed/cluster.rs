@@ -125,6 +125,4 @@ pub const LISTED: &[Listed] = &[
     listed("Produce", &["not-added/a batch"],
         &[["responses[*].partition_responses[0].error_message", "null", "<some>"]],
         "Thalweg adds an error message"),
-    listed("UpdateFeatures", &["unknown/as it is"], &[["results[0]", "{*}", "absent"]],
-        "one answer for all features, as in version 2"),
 ];

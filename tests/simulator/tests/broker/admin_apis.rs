@@ -437,6 +437,27 @@ fn a_rejected_feature_update_names_the_feature() {
     }
 }
 
+#[test]
+fn a_feature_update_has_a_result_for_each_feature_before_version_2() {
+    let mut broker = Broker::start(1);
+    let socket = broker.connect();
+    let request = update_feature_request("transaction.version", 2, 1);
+
+    let results = [0, 1, 2].map(|version| {
+        let response = broker.call(socket, &request, version);
+        assert_eq!(response.error_code, 0);
+        Vec::from_iter(
+            response
+                .results
+                .into_iter()
+                .map(|it| (it.feature, it.error_code)),
+        )
+    });
+
+    let named = vec![(text("transaction.version"), 0)];
+    assert_eq!(results, [named.clone(), named, Vec::new()]);
+}
+
 /// Builds an UpdateFeatures request. `kind` is 1 for an upgrade, 2 for a safe downgrade.
 fn update_feature_request(feature: &'static str, level: i16, kind: i8) -> UpdateFeaturesRequest {
     let update = FeatureUpdateKey::default()
