@@ -141,6 +141,11 @@ impl PendingQueue {
         }
     }
 
+    /// Records that the set's log has records which were acknowledged before their commit.
+    pub fn note_leader_acks(&mut self, set: SetId) {
+        self.sets.entry(set).or_default().has_leader_acks = true;
+    }
+
     /// Returns whether this node has used `ack_on_leader` since it became the set's leader.
     pub fn has_leader_acks(&self, set: SetId) -> bool {
         self.sets.get(&set).is_some_and(|it| it.has_leader_acks)

@@ -19,8 +19,8 @@
 //!
 //! - A tail that the leader lacks is truncated if the replica has missed no loss and the tail is
 //!   above its high watermark. Otherwise it is set aside, from where the logs diverge.
-//! - The tail of a leader that has not failed, but was deposed by a replica with another tail, is
-//!   set aside if that leader has acknowledged records with `acks=1`.
+//! - The tail of a leader that is replaced while it runs, other than by a planned change, is set
+//!   aside if that leader has acknowledged records with `acks=1`.
 //! - A compacted log that is fetched again is deleted where the leader has the same offsets and
 //!   leader epochs. Where the leader has a gap, the records repair it or are set aside.
 //! - A replica that has moved away is deleted if it has missed no loss and the partition has a
@@ -103,7 +103,10 @@ impl Partitions {
 
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
-        self.unclean.unproven.remove(&set);
+        if self.unclean.unproven.remove(&set).is_some() && self.led.contains(&set) {
+            // It leads again, as after a refused resignation, and may resign with the same tail.
+            self.pending.note_leader_acks(set);
+        }
         if !self.set_aside.is_idle() {
             for stream in Vec::from_iter(self.members(set).map(|it| it.stream)) {
                 self.set_aside.note_reconciled(stream);

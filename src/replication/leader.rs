@@ -45,6 +45,8 @@ pub struct LeaderState {
     pub has_led_long: bool,
     /// During a shutdown, the time since which a follower that can lead has had that write group.
     pub successor_ready_since: Option<Ticks>,
+    /// During a shutdown, the `awaited_successors`.
+    pub successors: Vec<NodeId>,
     /// The high watermark that was last sent to each follower.
     pub sent_watermarks: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
@@ -101,6 +103,7 @@ impl LeaderState {
             leads_since: None,
             has_led_long: false,
             successor_ready_since: None,
+            successors: Vec::new(),
             sent_watermarks: BTreeMap::new(),
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
@@ -146,6 +149,16 @@ impl LeaderState {
     /// refused, and asked the controller to depose this leader.
     pub fn is_disputed(&self) -> bool {
         (self.truncating.iter()).any(|node| !self.reached.contains_key(node))
+    }
+
+    /// Returns true if this leader, which is being replaced, must set aside the `acks=1` records
+    /// that its successor lacks. It still runs, so Kafka's leader would often have kept the
+    /// partition: it has resigned, was deposed, or was fenced after a short silence.
+    ///
+    /// After a planned change the successor has all of them. Offline storage cannot write a copy.
+    pub fn must_keep_tail(&self, is_storage_offline: bool) -> bool {
+        let is_unplanned = !self.has_requested_transfer && !is_storage_offline;
+        self.is_disputed() || is_unplanned && !is_planted("only a disputed leader keeps its tail")
     }
 
     /// Forgets a follower's progress before a log reconciliation, because its disk may have been
@@ -227,8 +240,11 @@ impl LeaderState {
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
         if self.is_in_maximal_isr(node) || self.second_copy.awaited().any(|it| *it == node) {
             CatchUpPriority::Awaited
-        } else if !self.set.has_min_isr() {
-            CatchUpPriority::BelowMinIsr
+        } else if !self.set.has_min_isr() || self.successors.contains(&node) {
+            match self.set.kind.is_internal {
+                true => CatchUpPriority::InternalNeeded,
+                false => CatchUpPriority::Needed,
+            }
         } else {
             match (is_move(&self.set), self.set.kind.is_internal) {
                 (false, true) => CatchUpPriority::InternalRepair,
@@ -240,12 +256,14 @@ impl LeaderState {
     }
 
     /// Returns the followers that the high watermark waits for: the maximal ISR, rejoining
-    /// replicas, and a demoted one that has the only second copy.
+    /// replicas, a demoted one that has the only second copy, and those that a shutdown waits for.
     pub fn awaited_followers(&self) -> impl Iterator<Item = &NodeId> {
         let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
         let others = self.set.in_sync.iter().chain(&self.pending_isr);
         let others = others.chain(awaited.map(|(node, _)| node));
-        let others = others.chain(self.second_copy.awaited());
+        let others = others
+            .chain(self.second_copy.awaited())
+            .chain(&self.successors);
         others.filter(|node| Some(**node) != self.set.leader)
     }
 
@@ -279,8 +297,11 @@ fn assert_leader_is_in_sync(set: &ReplicaSet) {
 pub enum CatchUpPriority {
     /// The high watermark waits for the follower, so producers are blocked.
     Awaited,
-    /// The set is below its min ISR, so it refuses writes with acks=all.
-    BelowMinIsr,
+    /// Like `Needed`, for internal topics, on which all offset commits and transactions depend.
+    InternalNeeded,
+    /// The set takes no writes with acks=all until the follower is in its ISR: it is below its min
+    /// ISR, or its leader shuts down. Of these sets, the one that lacks least comes first.
+    Needed,
     /// Like `Repair`, for internal topics, which are small and which coordinators depend on.
     InternalRepair,
     /// The set has lost redundancy.
@@ -330,6 +351,11 @@ pub struct Sending {
     /// False only if no set is catching up. It saves a scan of `sets` in every turn.
     pub needs_catch_up: bool,
     pub sets: BTreeMap<SetId, Phase>,
+    /// Whether new entries were ever left to catch-up, because the link was backed up.
+    pub has_deferred: bool,
+    /// The bytes that the follower lacked at `ranked_at`, of each `CatchUpPriority::Needed` set.
+    pub lacking: BTreeMap<SetId, u64>,
+    pub ranked_at: Ticks,
 }
 
 impl Sending {

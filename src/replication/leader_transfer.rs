@@ -7,13 +7,16 @@
 //! A leader that shuts down cannot wait for a slow follower. It shrinks the ISR by that follower if
 //! another has all records. So whichever ISR member is elected has them, even in a failover.
 //!
+//! If it is the only live replica in the ISR, it waits for another to catch up. Meanwhile it
+//! acknowledges nothing that the other lacks, or a slow one would never reach the log end.
+//!
 //! A refusal does not end this state, because it may be that of a resent request whose first copy
 //! was committed. Only a new version of the set does.
 
 use super::leader::LeaderState;
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
-use thalweg_cluster::Metadata;
+use thalweg_cluster::{Metadata, ReplicaSet};
 use thalweg_journal::Sequence;
 
 /// How long a leader that shuts down waits for the rest of the ISR after its first follower has all
@@ -24,6 +27,21 @@ const SLOW_FOLLOWER_WAIT: Span = Span::millis(500);
 /// of librdkafka that learns of the way back while it still leaves that replica stays with the
 /// wrong broker for good (its pull request 5593). It has taken 0.9 s to leave.
 const LEADS_MIN: Span = Span::seconds(2);
+
+/// Returns the replicas of which one must join the ISR before the set's leader can hand over. There
+/// are none if a member of the ISR can take over, or if no other replica is running.
+pub fn awaited_successors(metadata: &Metadata, set: &ReplicaSet) -> Vec<NodeId> {
+    let is_fit = |node: &NodeId| {
+        Some(*node) != set.leader
+            && metadata.is_live(*node)
+            && !metadata.is_storage_offline(*node, set.shard_on(*node))
+    };
+    let is_needed = metadata.set_load(set.id) > 0 && !set.in_sync.iter().any(is_fit);
+    if !is_needed || is_planted("a stop waits for no catch-up") {
+        return Vec::new();
+    }
+    set.nodes.iter().copied().filter(is_fit).collect()
+}
 
 impl Replicator {
     /// Begins the transfers that have only waited for `LEADS_MIN`. Call on each tick.
@@ -67,7 +85,11 @@ impl LeaderState {
             // A demotion has begun or ended, which changes no set.
             self.transfer_after = None;
         }
-        let is_due = self.transfer_after.is_some();
+        self.successors = match self.set.leader.is_some_and(|it| metadata.is_leaving(it)) {
+            true => awaited_successors(metadata, &self.set),
+            false => Vec::new(),
+        };
+        let is_due = self.transfer_after.is_some() || !self.successors.is_empty();
         storage.partitions.delay_leader_acks(self.set.id, is_due);
     }
 

@@ -23,7 +23,7 @@
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
 //! first. `resignation` replaces a leader that cannot replicate. `second_copy` makes a leader that
-//! is alone in the ISR wait for a demoted follower.
+//! is alone in the ISR wait for a demoted follower, and `backlog` keeps the link to one short.
 //!
 //! # Invariants
 //!
@@ -53,6 +53,7 @@
 pub mod frame;
 pub mod replicator;
 
+mod backlog;
 mod divergence;
 mod failed_catch_up;
 mod follower;
@@ -84,6 +85,7 @@ mod tests;
 
 pub use frame::{Frame, Round};
 pub use health::{Health, JournalSample};
+pub use leader_transfer::awaited_successors;
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, ShardStorage};
 pub use set_changes::ChangedSets;

@@ -78,7 +78,9 @@ impl Replicator {
             sample.delay = sample.delay.max(Span(delay.0.saturating_sub(linger)));
             sample.stalled = sample.stalled.max(sending.stalled_for(now));
             sample.pending_bytes = sample.pending_bytes.max(sending.unacknowledged_bytes);
-            sample.is_copying |= sending.catch_up.is_copying(now);
+            // A catch-up excuses delays, unless the follower's slowness is the reason for it.
+            sample.is_copying |= sending.catch_up.is_copying(now)
+                && !(sending.has_deferred && self.keeps_out(peer.node));
         }
         samples
     }

@@ -315,7 +315,10 @@ impl Replicator {
         let leads = set.leader == Some(self.local_node)
             && !self.resignations.has_stepped_down(set)
             && processes.is_none_or(|(local, registered)| local == registered.process);
-        if !leads && matches!(self.roles.get(&set.id), Some(Role::Leads(it)) if it.is_disputed()) {
+        if !leads
+            && let Some(Role::Leads(state)) = self.roles.get(&set.id)
+            && state.must_keep_tail(metadata.is_storage_offline(self.local_node, self.shard))
+        {
             storage.partitions.keep_leader_acks(set.id);
         }
         self.update_role(set, leads, storage, refused);

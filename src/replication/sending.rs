@@ -17,7 +17,7 @@ use thalweg_log::{LeaderEpoch, Offset};
 /// The reads in flight for one link, each of another partition.
 const CATCH_UP_READS_MAX: usize = 4;
 
-fn catch_up_read_bytes() -> usize {
+pub(super) fn catch_up_read_bytes() -> usize {
     Limit::CatchUpReads.scaled_in_tests(512 << 10, 300)
 }
 
@@ -86,6 +86,7 @@ impl Replicator {
         storage: &ShardStorage<'_>,
         now: Now,
     ) {
+        self.defer_entries(peer, group, storage, now.ticks);
         let Some(Link { sending, .. }) = self.links.get_mut(&peer) else {
             return;
         };
@@ -148,6 +149,7 @@ impl Replicator {
             if reading.len() >= CATCH_UP_READS_MAX {
                 return;
             }
+            self.rank_needed_sets(peer, storage.journal, now.ticks);
             let found = self.next_catch_up(peer, &reading, storage, now);
             let Some(Link { sending, .. }) = self.links.get_mut(&peer) else {
                 return;
@@ -214,7 +216,8 @@ impl Replicator {
             let waits = storage
                 .partitions
                 .catch_up_waits_at(stream, from, peer.node);
-            (is_allowed && !waits).then_some((Some(priority), set, next))
+            let lacking = sending.lacking.get(&set).copied();
+            (is_allowed && !waits).then_some((Some((priority, lacking)), set, next))
         });
         ready.min().map(|(_, set, next)| (set, next))
     }

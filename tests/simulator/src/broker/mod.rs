@@ -46,6 +46,8 @@ pub fn text(text: &str) -> StrBytes {
 
 /// A timeout long enough for anything that is not stuck.
 pub const TIMEOUT: Span = Span::seconds(40);
+/// The last version of Fetch that no follower serves, for checks that need the leader's log end.
+pub const LEADER_ONLY_FETCH: i16 = 10;
 
 pub struct Broker {
     pub world: World<Shard>,

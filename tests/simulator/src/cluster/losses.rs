@@ -2,7 +2,7 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::broker::{fetch_of, name, values_in};
+use crate::broker::{LEADER_ONLY_FETCH, fetch_of, name, values_in};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Metadata;
 use thalweg_shard::testing::ListenState;
@@ -16,7 +16,8 @@ impl Cluster {
         let mut values = Vec::new();
         loop {
             let request = fetch_of(&[(TOPIC, 0, values.len() as i64)], 0, 0);
-            let response = self.call_within(Span::seconds(1), leader, &request, 11)?;
+            let response =
+                self.call_within(Span::seconds(1), leader, &request, LEADER_ONLY_FETCH)?;
             let part = &response.responses[0].partitions[0];
             let more = values_in(part.records.as_ref());
             if part.error_code != 0 || more.is_empty() {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::broker::{fetch_of, values_in};
+use crate::broker::{LEADER_ONLY_FETCH, fetch_of, values_in};
 use thalweg_base::{ReadingValue, ShardId, Span};
 use thalweg_journal::{Index, StreamId};
 use thalweg_runtime::Machine;
@@ -65,7 +65,7 @@ impl Cluster {
     pub fn fetch_from_leader(&mut self, node: usize, offset: i64) -> Option<(i16, Vec<Vec<u8>>)> {
         let leader = self.leader(node, TOPIC, 0)?;
         let request = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
-        let response = self.call_within(Span::seconds(1), leader, &request, 11)?;
+        let response = self.call_within(Span::seconds(1), leader, &request, LEADER_ONLY_FETCH)?;
         let part = &response.responses[0].partitions[0];
         Some((part.error_code, values_in(part.records.as_ref())))
     }

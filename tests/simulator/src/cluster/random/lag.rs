@@ -9,7 +9,7 @@ use super::run::Run;
 use super::sim::Sim;
 use crate::broker::group_lag::ACCURATE_WITHIN;
 use crate::broker::share_lag::offsets_request;
-use crate::broker::{Message, fetch_of, name, text};
+use crate::broker::{LEADER_ONLY_FETCH, Message, fetch_of, name, text};
 use thalweg_base::activity::TopicLag;
 use thalweg_base::limits::LAG_TRAILING_ROWS_MAX;
 use thalweg_base::{Span, Ticks};
@@ -214,7 +214,9 @@ impl Expected {
         let (mut next, mut log) = (start, Vec::new());
         while next < high_watermark {
             let request = fetch_of(&[(&topic, partition, next)], 0, 0);
-            let mut fetched = call(sim, leader, &request, 11)?.responses.remove(0);
+            let mut fetched = call(sim, leader, &request, LEADER_ONLY_FETCH)?
+                .responses
+                .remove(0);
             let mut batches = fetched.partitions.remove(0).records.unwrap_or_default();
             if batches.is_empty() {
                 return Err(format!("{topic}-{partition} has no batch at {next}"));

@@ -9,7 +9,7 @@ use super::outline::DiskLoss;
 use super::scenario::{MIRRORED_TOPIC as TOPIC, pick};
 use super::sim::Sim;
 use crate::broker::configs::{self, SET, edit_of};
-use crate::broker::{create_topic_request, fetch_of, produce_of};
+use crate::broker::{LEADER_ONLY_FETCH, create_topic_request, fetch_of, produce_of};
 use crate::clients::copied::{self, MIRRORING, SOURCE_EPOCH, append_of, batches_in, outcome};
 use crate::clients::fetched::{self, Offsets};
 use thalweg_base::random::Random;
@@ -243,7 +243,9 @@ impl Mirrored {
             self.consumer.node = sim.leader_of(TOPIC).map(|(node, _)| node);
         }
         let request = || fetch_of(&[(TOPIC, 0, self.position)], 200, 1).with_isolation_level(1);
-        let state = self.consumer.poll_request(&mut sim.cluster, request, 11);
+        let state = self
+            .consumer
+            .poll_request(&mut sim.cluster, request, LEADER_ONLY_FETCH);
         let RequestState::Received(response) = state else {
             return;
         };

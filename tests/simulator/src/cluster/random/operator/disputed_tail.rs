@@ -1,11 +1,13 @@
-//! Two replicas crash, and each acknowledges `acks=1` records that the other lacks. Those of the
-//! one that has not failed since must stay in the log, or be set aside.
+//! A leader that keeps running is replaced by a replica that lacks its `acks=1` records. Those must
+//! stay in the log, or be set aside.
 
+use super::super::super::sickness::Sickness;
 use super::super::faults::restart;
 use super::super::ledger::{PartitionId, RecordId, record_in};
 use super::super::run::Run;
 use super::super::scenario::pick;
-use crate::broker::{fetch_of, values_in};
+use super::super::sim::Sim;
+use crate::broker::{LEADER_ONLY_FETCH, fetch_of, values_in};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
 use thalweg_cluster::MIN_ISR_KEY;
@@ -14,7 +16,17 @@ use thalweg_wire::ErrorCode;
 pub const DISCARDED: &str = "a leader that has not failed discards acks=1 records";
 
 const SET_ASIDE: &str = "disputed tail: a deposed leader sets its records aside";
-pub const EVENTS: &[&str] = &[SET_ASIDE];
+const ISOLATED: &str = "disputed tail: a leader whose records reach no follower is replaced";
+pub const EVENTS: &[&str] = &[SET_ASIDE, ISOLATED];
+
+/// A record of this size does not fit in one packet.
+const LARGE_BYTES: usize = 2_000;
+
+const CONFIGS: [(&str, &str); 3] = [
+    (MIN_ISR_KEY, "2"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+];
 
 impl Run {
     /// Lets a follower lead after both replicas have crashed, and then starts the former leader.
@@ -24,12 +36,7 @@ impl Run {
         if !self.sim.can_spare(former) || !self.sim.can_spare(successor) {
             return Some(());
         }
-        let configs = [
-            (MIN_ISR_KEY, "2"),
-            ("retention.ms", "-1"),
-            ("retention.bytes", "-1"),
-        ];
-        let id = self.create_on("disputed-tail", &[&[former, successor]], &configs)?[0];
+        let id = self.create_on("disputed-tail", &[&[former, successor]], &CONFIGS)?[0];
         self.heal()?;
         self.until("the preferred replica does not lead", |run| {
             run.sim.leader(id) == Some(former)
@@ -38,17 +45,49 @@ impl Run {
 
         self.sim.cluster.kill(successor);
         self.until_fenced(successor)?;
-        self.write_on_leader(id, former, random.below(4));
+        self.write_on_leader(id, former, random.below(4), 0);
         self.sim.cluster.kill(former);
         restart(&mut self.sim, successor);
         self.until_registered(successor)?;
         let leads = self.wait_for(Span::seconds(20), |sim| sim.leader(id) == Some(successor));
         self.advance(Span::millis(pick(random, &[100, 700])));
         let count = if leads { 1 + random.below(5) } else { 0 };
-        let acknowledged = self.write_on_leader(id, successor, count);
+        let acknowledged = self.write_on_leader(id, successor, count, 0);
         self.heal()?;
 
         self.check_kept_by(successor, id, &acknowledged)?;
+        self.delete_topic_of(id)
+    }
+
+    /// Keeps a leader's records from its followers until it resigns or is fenced.
+    pub fn replace_running_leader(&mut self, random: &mut Random) -> Option<()> {
+        let mut nodes = self.sim.shuffled_brokers(random);
+        nodes.truncate(3);
+        let former = nodes[0];
+        if nodes.len() < 3 || !self.sim.can_spare(former) {
+            return Some(());
+        }
+        let id = self.create_on("running-leader", &[&nodes], &CONFIGS)?[0];
+        self.heal()?;
+        self.until("the preferred replica does not lead", |run| {
+            run.sim.leader(id) == Some(former)
+        })?;
+        self.write(id, 1, 0)?;
+
+        match random.one_in(3) {
+            true => self.sim.cluster.isolate(former),
+            false => (self.sim.cluster).sicken(former, Sickness::WrongMtu, |_| Default::default()),
+        }
+        let acknowledged = self.write_on_leader(id, former, 1 + random.below(5), LARGE_BYTES);
+        let is_replaced = |sim: &mut Sim| sim.leader(id).is_some_and(|it| it != former);
+        if self.wait_for(Span::seconds(10), is_replaced) {
+            self.sim.event(ISOLATED, former);
+            self.advance(Span::millis(pick(random, &[0, 500, 5_000])));
+        }
+        self.sim.cluster.cure(former);
+        self.heal()?;
+
+        self.check_kept_by(former, id, &acknowledged)?;
         self.delete_topic_of(id)
     }
 
@@ -58,9 +97,10 @@ impl Run {
         id: PartitionId,
         node: usize,
         count: u64,
+        bytes: usize,
     ) -> Vec<(i64, RecordId)> {
         let written = (0..count).filter_map(|_| {
-            let (record, request) = self.sim.new_record(id, 0);
+            let (record, request) = self.sim.new_record(id, bytes);
             let response = self.call(node, &request.with_acks(1), 9)?;
             let result = &response.responses[0].partition_responses[0];
             (result.error_code == 0).then_some((result.base_offset, record))
@@ -85,7 +125,10 @@ impl Run {
         for (offset, record) in records {
             let (request, mut read) = (fetch_of(&[(&topic, id.index, *offset)], 0, 0), None);
             self.until("the operator cannot read a partition", |run| {
-                let response = run.sim.leader(id).and_then(|it| run.call(it, &request, 11));
+                let response = run
+                    .sim
+                    .leader(id)
+                    .and_then(|it| run.call(it, &request, LEADER_ONLY_FETCH));
                 let data = response.as_ref().map(|it| &it.responses[0].partitions[0]);
                 let values = data.map(|it| values_in(it.records.as_ref()));
                 read = values.and_then(|values| record_in(values.first()?));

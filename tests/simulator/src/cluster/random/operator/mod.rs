@@ -46,6 +46,7 @@ const UNDER_LOAD: &[(Feature, Procedure)] = &[
 const FINAL: &[(Feature, Procedure)] = &[
     (Feature::CleanStops, Run::shut_down_relaxed_replicas),
     (Feature::DisputedTail, Run::return_with_another_tail),
+    (Feature::DisputedTail, Run::replace_running_leader),
     (Feature::CleanupConfigs, Run::change_cleanup_configs),
     (
         Feature::ThrottledMove,

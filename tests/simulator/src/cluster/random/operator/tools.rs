@@ -10,7 +10,9 @@ use super::super::scenario::pick;
 use super::super::sim::Sim;
 use super::TOPIC_PREFIX;
 use crate::broker::configs::{SET, edit_of};
-use crate::broker::{create_topic_request, fetch_of, name, produce_of, values_in};
+use crate::broker::{
+    LEADER_ONLY_FETCH, create_topic_request, fetch_of, name, produce_of, values_in,
+};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::PartitionLocation;
@@ -274,7 +276,9 @@ impl Run {
         self.until("the operator cannot read a partition", |run| {
             let request = fetch_of(&[(&topic, id.index, position)], 0, 0);
             let leader = run.sim.leader(id);
-            let Some(response) = leader.and_then(|node| run.call(node, &request, 11)) else {
+            let Some(response) =
+                leader.and_then(|node| run.call(node, &request, LEADER_ONLY_FETCH))
+            else {
                 return false;
             };
             let data = &response.responses[0].partitions[0];

@@ -1,4 +1,4 @@
-//! Runs the procedure of `operator::disputed_tail` in a fixed outline.
+//! Runs the procedures of `operator::disputed_tail` in a fixed outline.
 
 use super::super::features::Feature;
 use super::super::stored::{check_noticed, check_reached, three_nodes};
@@ -9,4 +9,5 @@ fn a_leader_that_has_not_failed_discards_no_acks_1_record() {
     let outline = three_nodes(&[Feature::DisputedTail]).with_faults(&[]);
     check_reached(&outline, EVENTS);
     check_noticed(&outline, "a deposed leader discards its tail", DISCARDED);
+    check_noticed(&outline, "only a disputed leader keeps its tail", DISCARDED);
 }
