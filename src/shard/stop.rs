@@ -3,7 +3,8 @@
 //!
 //! A cluster member first does a controlled shutdown: it transfers its leaderships and keeps
 //! serving until clients have been redirected. Most would not find the new leaders from a closed
-//! connection alone. See `Workaround::RedirectLonger` for those that need longer.
+//! connection alone. See `Workaround::RedirectLonger` and `Workaround::RedirectRepeatedFetch` for
+//! those that need longer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::workarounds::Workaround;
 use thalweg_base::limits::STOP_WAIT;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Command, NodeState, ReplicaSet};
+use thalweg_replication::awaited_successors;
 use thalweg_runtime::{Actions, ConnectionId, DiskError};
 
 use super::machine::Shard;
@@ -27,8 +29,8 @@ pub const EXIT_STORAGE: u8 = 74;
 
 /// How long a controlled shutdown waits for a controller, or for a replica that could take over.
 const LEAVE_MAX: Span = Span::seconds(1);
-/// How long it waits for transfers that only a slow follower or a slow controller delays. A
-/// failover could lose `acks=1` records.
+/// How long it waits for transfers that only a slow follower, its catch-up or a slow controller
+/// delays. A failover could lose `acks=1` records, or find no replica to elect.
 const TRANSFER_MAX: Span = STOP_WAIT;
 /// How long the node keeps redirecting clients after the transfers. Active clients notice
 /// immediately, and the others after their 100 ms retry backoff.
@@ -37,6 +39,9 @@ const REDIRECT_WAIT: Span = Span::millis(200);
 /// `Workaround::RedirectLonger`. This is franz-go's default `MetadataMinAge`, so such a client can
 /// then refresh its metadata at once. With an age of 10 s, a write waits at most 5 s for that.
 const REDIRECT_MAX: Span = Span::seconds(5);
+/// How long after the transfers the node waits for the consumers that need
+/// `Workaround::RedirectRepeatedFetch`. They repeat a fetch after a second.
+const REPEATED_FETCH_WAIT: Span = Span::seconds(3);
 /// The time from the stop signal until outstanding replies are dropped, however it was spent.
 const SHUTDOWN_MAX: Span = Span(LEAVE_MAX.0 + STOP_WAIT.0);
 const _: () = assert!(REDIRECT_MAX.0 < STOP_WAIT.0);
@@ -53,6 +58,8 @@ pub struct ControlledShutdown {
     moving_at: Ticks,
     /// The producer's connection that was last found to need redirects, which saves a search.
     producer: Option<ConnectionId>,
+    /// The same for consumers.
+    consumer: Option<ConnectionId>,
 }
 
 /// The leaderships that a node in controlled shutdown has left.
@@ -73,6 +80,7 @@ impl ControlledShutdown {
             done_at: None,
             moving_at: since,
             producer: None,
+            consumer: None,
         }
     }
 
@@ -87,6 +95,19 @@ impl ControlledShutdown {
         let search = || connections.ids().into_iter().find(needs_redirects);
         self.producer = self.producer.filter(needs_redirects).or_else(search);
         self.producer.is_some() && now.since(self.since) < REDIRECT_MAX
+    }
+
+    /// Returns whether to keep serving for a consumer that will repeat its fetch on this node.
+    fn awaits_consumer(&mut self, connections: &Connections, now: Ticks) -> bool {
+        let will_repeat = |id: &ConnectionId| {
+            (connections.get(*id)).is_some_and(|it| it.fetches.may_fetch_again())
+                && connections.needs(*id, Workaround::RedirectRepeatedFetch)
+        };
+        let search = || connections.ids().into_iter().find(will_repeat);
+        self.consumer = self.consumer.filter(will_repeat).or_else(search);
+        self.consumer.is_some()
+            && (self.done_at).is_some_and(|at| now.since(at) < REPEATED_FETCH_WAIT)
+            && now.since(self.since) < TRANSFER_MAX
     }
 
     /// Returns whether the node may stop.
@@ -162,6 +183,7 @@ impl Shard {
         if let Some(leaving) = self.cluster.as_mut().and_then(|it| it.leaving.as_mut())
             && leaving.may_stop(leaderships, now)
             && !(has_successor && leaving.awaits_producer(connections, now))
+            && !(has_successor && leaving.awaits_consumer(connections, now))
         {
             self.stop();
         }
@@ -191,6 +213,7 @@ impl Shard {
             true => led().any(|set| is_shared(set) && image.set_load(set.id) > 0),
             false => led().any(|set| image.is_transfer_due(set)),
         };
+        let is_moving = is_moving || led().any(|set| !awaited_successors(image, set).is_empty());
         if is_moving && !quorum.is_cut_off() && !quorum.is_stalled {
             Leaderships::Moving
         } else if image.is_live(node) || led().any(is_shared) || self.transfer_quorum_leadership() {

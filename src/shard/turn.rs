@@ -134,7 +134,7 @@ impl Turn {
             wait: None,
             watch: None,
             is_tailing: false,
-            is_in_rack: false,
+            allows_followers: false,
             is_journal_only: false,
             takes_stretches: false,
         };

@@ -21,7 +21,7 @@ step_format() {
 STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
     tests/nodes/{dead_node,mixed_calls,run_faults,upgrade_refused}.py tests/clients/test_failover.py
     tests/clients/pipeline.py tests/nodes/slow_{clients,pipelines}.py tests/nodes/kept_metadata.py
-    loadgen/cross_check_pipeline.py benches/tail_causes.py)
+    loadgen/cross_check_pipeline.py benches/tail_causes.py tests/nodes/leader_changes.py)
 # The modules that these import have no annotations.
 TYPED_PYTHON=(tests/nodes/{benchmarker,beside_mirror,feature_times,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py tests/nodes/tiered_*.py tests/nodes/sick_*.py tests/nodes/soak*.py
@@ -62,7 +62,7 @@ step_go_lint() {
 
 step_js_lint() {
     run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js \
-        tests/engine/drivers &&
+        tests/clients/platformatic tests/engine/drivers &&
         run_eslint tests/browser tests/browser src/console/web
 }
 

@@ -12,6 +12,7 @@ step moves            rotating  90 alone  python,java 'replicas move under load 
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
+step leader_changes   ci        60 alone  python,java,go,platformatic 'consumers of four libraries outlive a demotion, an election and a stop'
 step memory_replay    rotating  60 alone  root,python 'forty consumers replay scattered batches from a broker in 256 MiB'
 step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
 step many_shards      ci        60 alone  python3 'with up to 32 cores, a request has few flushes and wake-ups, and sends are zero-copy'
@@ -118,6 +119,18 @@ step_racks() {
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/racks.py "$TARGET/tests/thalweg" \
         "$SCRATCH/racks" && return
     log_ends "$SCRATCH"/racks/*.log
+    return 1
+}
+
+step_leader_changes() {
+    local python=$CACHE/venv/bin/python node="node tests/clients/platformatic/reader.js"
+    local java="java -Xmx256m -XX:TieredStopAtLevel=1 -cp $TARGET/tests/java:$TOOL_JARS/*"
+    DEFAULT_SETTINGS=1 NODE_PATH=$CACHE/platformatic/node_modules timeout -k 9 300 \
+        "$python" -B tests/nodes/leader_changes.py "$TARGET/tests/thalweg" "$SCRATCH" \
+        "platformatic-2.12=$node platformatic-2.12" "platformatic-2.20=$node platformatic-2.20" \
+        "librdkafka=$python tests/clients/reader.py" "franz-go=$TARGET/tests/go/reader" \
+        "java=$java CommittedReader" && return
+    log_ends "$SCRATCH"/*.log
     return 1
 }
 

@@ -30,6 +30,7 @@ is_available() { # a need of a step
         pytest) [ -x "$CACHE/venv/bin/pytest" ] ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
+        platformatic) cmp -s {tests/clients,"$CACHE"}/platformatic/package.json ;;
         eslint) [ -d "$ESLINT" ] && have node ;;
         browser_tools) cmp -s tests/browser/package.json "$CACHE/browser/package.json" ;;
         chromium) have "${CHROMIUM:-chromium}" ;;
@@ -60,7 +61,8 @@ step_packages() {
     install_postgres || [ $? = "$SKIP" ] || return 1
     install_prometheus || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
-        together '' install_java install_kafkajs install_eslint install_go install_browser_tools &&
+        together '' install_java install_kafkajs install_platformatic install_eslint install_go \
+            install_browser_tools &&
         build_clients
 }
 
@@ -116,11 +118,15 @@ install_java() {
 
 install_kafkajs() { is_available kafkajs || npm_install tests/clients/kafkajs "$CACHE/kafkajs"; }
 
+install_platformatic() {
+    is_available platformatic || npm_install tests/clients/platformatic "$CACHE/platformatic"
+}
+
 install_browser_tools() {
     is_available browser_tools || npm_install tests/browser "$CACHE/browser"
 }
 
-# These packages have no dependencies, so their exact versions are all that there is to lock.
+# The packages under test have exact versions. Their dependencies are those that a user would get.
 npm_install() { # what the package.json in a folder lists, to a folder
     have npm || return 0
     rm -rf "$2" "$2.part"

@@ -25,7 +25,7 @@ const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 
 /// The first Fetch version whose response has the endpoints of leaders. Older ones have the field
 /// for the hint, but kafka-python raises an error if that names a broker which it does not know.
-const FETCH_HINTS_VERSION: i16 = 16;
+pub(super) const FETCH_HINTS_VERSION: i16 = 16;
 
 impl Shard {
     /// Returns true if a rejected partition's new leader may not know of its election yet.

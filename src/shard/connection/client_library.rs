@@ -10,8 +10,11 @@ pub enum Library {
     Java,
     Franz,
     /// A client that uses flexible versions (KIP-482) without having sent ApiVersions. Before 1.21,
-    /// franz-go does that on all but the first of its connections to a broker.
+    /// franz-go does that on all but the first of its connections to a broker, and
+    /// @platformatic/kafka on all but its first.
     SkipsApiVersions,
+    /// @platformatic/kafka, for Node.js.
+    Platformatic,
     Rdkafka,
     /// An unrecognized software name, possibly librdkafka under an application's name.
     Unknown,
@@ -30,6 +33,7 @@ impl Library {
         match name {
             "apache-kafka-java" => Self::Java,
             "kgo" => Self::Franz,
+            "platformatic-kafka" => Self::Platformatic,
             // The .NET and Go clients send librdkafka's version alone.
             "librdkafka" | "confluent-kafka-dotnet" | "confluent-kafka-go" => Self::Rdkafka,
             "kafka-python" | "aiokafka" | "sarama" => Self::Other,

@@ -22,6 +22,7 @@ mod steering;
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::api::fetch::followers::FetchHistory;
 use crate::config::address::Endpoint;
 use crate::timers::Token;
 use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT, UNSENT_BYTES_MAX};
@@ -87,6 +88,7 @@ pub struct Connection {
     pub unacknowledged: usize,
     /// The version of the client's last Produce request.
     pub produce_version: Option<i16>,
+    pub fetches: FetchHistory,
     /// The connection's fetches that may be waiting for data.
     pub waiting_fetches: Vec<Token>,
     /// The share sessions on this connection.
@@ -232,6 +234,7 @@ impl Connection {
             detaching: false,
             unacknowledged: 0,
             produce_version: None,
+            fetches: FetchHistory::default(),
             waiting_fetches: Vec::new(),
             shares: ShareSessions::default(),
             slicing: false,

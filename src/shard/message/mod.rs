@@ -338,8 +338,8 @@ pub struct ShardFetch {
     pub watch: Option<i32>,
     /// Whether `Changed` is to carry the new batches of the parts that are read to their end.
     pub is_tailing: bool,
-    /// Whether the consumer is in this node's rack, and so may read from followers (KIP-392).
-    pub is_in_rack: bool,
+    /// Whether followers in the ISR serve the consumer too (KIP-392).
+    pub allows_followers: bool,
     /// Whether a tiered partition is read as if it began at its local start, for a comparison of
     /// the replicas (`DEBUGGING_REPLICA_ID`).
     pub is_journal_only: bool,

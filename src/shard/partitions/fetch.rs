@@ -53,7 +53,7 @@ impl ReplicaManager {
             part.ask.bytes_max = part.ask.bytes_max.min(ByteCount(left));
             part.ask.first_whole = first;
             let mut batches_max = 0;
-            let state = match self.plan_read(&part, params.is_in_rack) {
+            let state = match self.plan_read(&part, params.allows_followers) {
                 Ok(plan) if plan.is_empty() || left == 0 && !first => {
                     ReadState::Done(Ok(without_records(plan)))
                 }
@@ -200,9 +200,9 @@ impl ReplicaManager {
     pub(super) fn plan_read(
         &self,
         part: &FetchPart,
-        is_in_rack: bool,
+        allows_followers: bool,
     ) -> Result<ReadPlan, LogError> {
-        let planned = if is_in_rack {
+        let planned = if allows_followers {
             self.partitions.plan_replica_read(part.stream, &part.ask)
         } else {
             self.partitions.plan_read(part.stream, &part.ask)

@@ -72,7 +72,7 @@ impl SharePartitionManager {
             wait: fetch.request.waits.then_some(WAIT),
             watch: None,
             is_tailing: false,
-            is_in_rack: false,
+            allows_followers: false,
             is_journal_only: false,
             takes_stretches: false,
         };

@@ -18,6 +18,7 @@ use thalweg_base::activity::Activity;
 use thalweg_base::{Now, ShardId, Ticks};
 use thalweg_journal::StreamId;
 
+pub use crate::api::fetch::followers::FOLLOWER_SERVES;
 pub use crate::api::fetch::redirects::LEADER_SERVES;
 pub use crate::clients::listeners::ListenState;
 pub use crate::clients::login::UNAUTHENTICATED_MAX;

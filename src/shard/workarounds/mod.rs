@@ -33,6 +33,14 @@ pub enum Workaround {
     /// `MetadataMinAge` has passed, even if the leader refuses connections. The writes to a quiet
     /// partition would wait that long, or time out.
     RedirectLonger,
+    /// A consumer that repeats a refused fetch without leader epochs gets no second error from a
+    /// node that cannot serve it, but the leader as its preferred read replica. For that, a node
+    /// that shuts down stays listed, and waits for the repetition.
+    ///
+    /// If the partitions of a fetch have moved to different nodes, @platformatic/kafka 2.12 repeats
+    /// the whole fetch at their former leader after a second. It splits the fetch only after a
+    /// success, and ends the consumer after three errors, or if that broker is no longer listed.
+    RedirectRepeatedFetch,
     /// The retry of a batch that is older than the remembered ones gets DUPLICATE_SEQUENCE_NUMBER,
     /// which Java takes for success. After OUT_OF_ORDER_SEQUENCE_NUMBER it would retry the batch
     /// until it expires. A client that reuses sequences would lose records by this answer.
@@ -48,6 +56,9 @@ impl Workaround {
             Self::OmitItselfIfLeftOut => !may_be_rdkafka,
             Self::ResetOnClose | Self::RedirectLonger => {
                 matches!(library, Library::Franz | Library::SkipsApiVersions)
+            }
+            Self::RedirectRepeatedFetch => {
+                matches!(library, Library::Platformatic | Library::SkipsApiVersions)
             }
             Self::ConfirmOldRetry => library == Library::Java,
         }

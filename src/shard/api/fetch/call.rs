@@ -22,6 +22,7 @@ use thalweg_log::{Isolation, LogError};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 
+use super::followers::ReplicaChoice;
 use super::kept::{KeptFetches, KeptId, LogOffsets};
 use super::owners::{OwnerFetch, Owners};
 use super::racks::ClientRack;
@@ -34,9 +35,7 @@ use super::unprocessed::Unread;
 pub struct FetchCall {
     pub context: RequestContext,
     pub isolation: Isolation,
-    /// Whether followers serve this fetch too (`DEBUGGING_REPLICA_ID`, or `rack` is local). In a
-    /// session only `rack` counts.
-    pub any_replica: bool,
+    pub replicas: ReplicaChoice,
     pub rack: ClientRack,
     /// The topics that the client may read. Each is checked whenever partitions are added.
     pub permissions: Permissions,

@@ -382,10 +382,10 @@ impl FetchCall {
                 outcome: Outcome::Pending,
             });
         }
-        let (version, any_replica) = (self.context.to.version, self.rack.is_local());
+        let (version, choice) = (self.context.to.version, &mut self.replicas);
         let found = found
             .clone()
-            .and_then(|topic| metadata.readable_partition(topic, part.index, version, any_replica));
+            .and_then(|topic| metadata.readable_partition(topic, part.index, version, choice));
         match found {
             Ok(location) => {
                 let request = read_request(part.position, self.isolation);

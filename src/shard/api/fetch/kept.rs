@@ -43,8 +43,8 @@ pub struct KeptFetches {
 pub struct Conditions {
     pub metadata_version: u64,
     pub api_version: i16,
-    pub any_replica: bool,
-    pub is_in_rack: bool,
+    pub allows_followers: bool,
+    pub is_inspection: bool,
 }
 
 /// The partitions that one connection has fetched lately.

@@ -1,5 +1,6 @@
 //! Fetch 4-18: returns the available records, or waits for `min_bytes`. For fetch sessions see
-//! `sessions` and `incremental`; for very large requests, `slices`; for followers, `racks`.
+//! `sessions` and `incremental`; for very large requests, `slices`; for followers, `followers` and
+//! `racks`.
 //!
 //! Each owning shard reads its partitions and, if it finds too little, registers a wait in the same
 //! step, so no commit is missed. `Woken` triggers another read from that owner. The reply is sent
@@ -9,6 +10,7 @@
 //! its request, and `Changed` triggers another read of only the partitions that it names. For
 //! a tailing consumer it also carries their new batches (`tails`).
 
+pub mod followers;
 pub mod kept;
 pub mod redirects;
 pub mod sessions;
@@ -51,12 +53,12 @@ use thalweg_cluster::{PartitionLocation, Topic, Uuid};
 use thalweg_log::LogError;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::batch::Codec;
-use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::fetch_request::FetchBody;
 use thalweg_wire::{ErrorCode, RequestHeader, fetch_reply};
 
 pub use call::FetchCall;
 use call::{FetchTotals, SessionCursor};
+use followers::ReplicaChoice;
 use memory::first_batch_max;
 use owners::Owners;
 use racks::ClientRack;
@@ -113,7 +115,7 @@ impl Shard {
     }
 
     fn new_fetch_call(
-        &self,
+        &mut self,
         context: RequestContext,
         request: FetchBody,
         session: Option<SessionCursor>,
@@ -129,7 +131,7 @@ impl Shard {
         Box::new(FetchCall {
             context,
             isolation: isolation(request.isolation_level),
-            any_replica: rack.is_local() || request.replica_id == DEBUGGING_REPLICA_ID,
+            replicas: self.choose_replicas(context, &request, &rack),
             rack,
             permissions: self.fetch_permissions(context.connection, &request),
             is_throttled,
@@ -290,12 +292,12 @@ impl Shard {
             wait,
             watch,
             is_tailing: false,
-            is_in_rack: call.rack.is_local(),
-            is_journal_only: call.any_replica && !call.rack.is_local(),
+            allows_followers: call.replicas.allows_followers,
+            is_journal_only: call.replicas.is_inspection,
             takes_stretches: true,
         };
         // A fetch that waits for more than one batch reads again at the same offset.
-        let may_tail = owner != self.id && !call.any_replica && call.bytes_min <= 1;
+        let may_tail = owner != self.id && !call.replicas.is_inspection && call.bytes_min <= 1;
         match watch.filter(|_| may_tail) {
             Some(watch) => self.read_tail(token, owner, watch, request),
             None => self.turn.send_fetch(owner, token, request),
@@ -499,9 +501,13 @@ impl MetadataCopy {
         topic: &Topic,
         index: i32,
         version: i16,
-        any_replica: bool,
+        choice: &mut ReplicaChoice,
     ) -> Result<PartitionLocation, ApiError> {
-        let location = self.served_partition(topic, index, any_replica)?;
+        let location = self.led_partition(topic, index).or_else(|_| {
+            let any_replica = choice.allows_followers || choice.is_inspection;
+            let followed = self.served_partition(topic, index, any_replica);
+            followed.inspect(|_| choice.has_follower |= choice.allows_followers)
+        })?;
         let stored_in = || self.topic_configs.of(topic).compression;
         if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
             let code = ErrorCode::UnsupportedCompressionType;

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::followers::{LastFetch, ReplicaChoice};
 use crate::api::calls::Call;
+use crate::api::leader_hints::FETCH_HINTS_VERSION;
 use crate::machine::Shard;
 use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
@@ -30,7 +32,7 @@ pub enum ClientRack {
     /// The consumer has no rack, or nothing depends on it.
     #[default]
     Unused,
-    /// The consumer may read from the followers on this node.
+    /// The consumer may read from the followers on this node for as long as it likes.
     Local,
     /// The consumer is sent to followers in its rack.
     Remote(Box<RemoteRack>),
@@ -73,22 +75,20 @@ impl Shard {
     }
 
     /// Lets consumers read the sets in which this shard is a reconciled follower in the ISR. A node
-    /// that has lost the quorum may follow a deposed leader, so it serves none. Runs after each
-    /// metadata change and at each tick.
+    /// that has lost the quorum may follow a deposed leader, so it serves none. Nor does one that
+    /// shuts down, so that its consumers leave in time. Runs after each metadata change and at each
+    /// tick.
     pub(crate) fn update_readable_sets(&mut self) {
         let (Some(cluster), Some(image)) = (&self.cluster, self.metadata.image()) else {
             return;
         };
-        if self.config.rack().is_none() {
-            return;
-        }
-        let is_cut_off = self.metadata.quorum.is_cut_off();
+        let serves = !self.metadata.quorum.is_cut_off() && !image.is_leaving(self.config.node);
         let is_in_sync = |set: &SetId| {
             let set = image.set(*set);
             set.is_some_and(|set| set.is_in_sync(self.config.node))
         };
         let sets = cluster.replicator.reconciled_sets();
-        let sets: BTreeSet<SetId> = sets.filter(|set| !is_cut_off && is_in_sync(set)).collect();
+        let sets: BTreeSet<SetId> = sets.filter(|set| serves && is_in_sync(set)).collect();
         self.replicas.partitions.set_readable_sets(&sets);
     }
 
@@ -129,11 +129,17 @@ impl Shard {
 }
 
 impl BrokerView<'_> {
-    /// Completes the partitions of a response that send the consumer to another replica. Returns
-    /// the preferred read replica of each partition, in order.
+    /// Completes the failed partitions of a response. Returns the preferred read replica of each
+    /// partition in order, and what the response tells the client.
     #[cold]
-    pub(super) fn preferred_replicas(&self, rack: &ClientRack, reply: &mut FetchReply) -> Vec<i32> {
-        let mut preferred = Vec::new();
+    pub(super) fn preferred_replicas(
+        &self,
+        version: i16,
+        rack: &ClientRack,
+        choice: ReplicaChoice,
+        reply: &mut FetchReply,
+    ) -> (Vec<i32>, LastFetch) {
+        let (mut preferred, mut result) = (Vec::new(), LastFetch::Served);
         for topic in &mut reply.topics {
             let (name, id) = (topic.name.as_str(), Uuid::from_bytes(topic.id));
             let mut replica_for = |partition: &mut PartitionReply| {
@@ -141,47 +147,30 @@ impl BrokerView<'_> {
                     return None;
                 }
                 let location = self.metadata.locate(name, id, partition.index)?;
-                let node = match rack {
-                    ClientRack::Unused => None,
-                    ClientRack::Local => self.return_to_leader(location, partition),
-                    ClientRack::Remote(rack) => rack.complete_redirect(location, partition),
-                }?;
-                Some(node.broker_id())
+                if let ClientRack::Remote(rack) = rack
+                    && let Some(follower) = rack.complete_redirect(location, partition)
+                {
+                    return Some(follower);
+                }
+                let leader = self.cluster_metadata()?.set(location.set?)?.leader;
+                if leader == Some(self.config.node) || choice.is_inspection {
+                    return None;
+                }
+                let error = partition.error;
+                partition.error = follower_error(error, version, rack)?;
+                if choice.redirects_to_leader && leader.is_some() {
+                    (partition.error, result) = (ErrorCode::None, LastFetch::Redirected);
+                    return leader;
+                }
+                result = LastFetch::Refused;
+                // franz-go stays with a preferred replica after any retriable error, unless another
+                // is named. A stale epoch needs a metadata refresh or a leader hint instead.
+                leader.filter(|_| rack.is_local() && error != ErrorCode::FencedLeaderEpoch)
             };
             let replicas = topic.partitions.iter_mut().map(&mut replica_for);
-            preferred.extend(replicas.map(|it| it.unwrap_or(NO_REPLICA)));
+            preferred.extend(replicas.map(|it| it.map_or(NO_REPLICA, NodeId::broker_id)));
         }
-        preferred
-    }
-
-    /// Turns a follower's error into one on which every client leaves it, and returns the leader to
-    /// name with it. franz-go stays with a follower after any retriable error unless another
-    /// replica is named, and Java stays after UNKNOWN_LEADER_EPOCH.
-    fn return_to_leader(
-        &self,
-        location: PartitionLocation,
-        partition: &mut PartitionReply,
-    ) -> Option<NodeId> {
-        let leader = self.cluster_metadata()?.set(location.set?)?.leader;
-        if leader == Some(self.config.node) {
-            return None;
-        }
-        match partition.error {
-            ErrorCode::OffsetNotAvailable | ErrorCode::NotLeaderOrFollower => leader,
-            // This error brings the new leader epoch (KIP-951), or a metadata refresh.
-            ErrorCode::FencedLeaderEpoch => {
-                partition.error = ErrorCode::NotLeaderOrFollower;
-                None
-            }
-            ErrorCode::UnknownLeaderEpoch
-            | ErrorCode::OffsetOutOfRange
-            | ErrorCode::CorruptMessage
-            | ErrorCode::KafkaStorageError => {
-                partition.error = ErrorCode::NotLeaderOrFollower;
-                leader
-            }
-            _ => None,
-        }
+        (preferred, result)
     }
 
     /// Returns a follower in `rack` that can serve a partition which this node leads. If there are
@@ -212,6 +201,29 @@ impl BrokerView<'_> {
         let followers: Vec<&NodeId> = followers.collect();
         let chosen = location.stream.0.checked_rem(followers.len() as u64)?;
         Some(*followers[chosen as usize])
+    }
+}
+
+/// Returns the error with which a node that does not lead a partition sends a consumer away, or
+/// `None` if the leader would answer `error` too.
+fn follower_error(error: ErrorCode, version: i16, rack: &ClientRack) -> Option<ErrorCode> {
+    // franz-go follows a leader hint (KIP-951) only after NOT_LEADER_OR_FOLLOWER, and Java stays
+    // with its preferred replica after UNKNOWN_LEADER_EPOCH.
+    let keeps_epoch_errors = version < FETCH_HINTS_VERSION && !rack.is_local();
+    match error {
+        // It comes with the leader as the preferred replica.
+        ErrorCode::OffsetNotAvailable if rack.is_local() => Some(error),
+        ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch if keeps_epoch_errors => {
+            Some(error)
+        }
+        ErrorCode::FencedLeaderEpoch
+        | ErrorCode::UnknownLeaderEpoch
+        | ErrorCode::NotLeaderOrFollower
+        | ErrorCode::OffsetNotAvailable
+        | ErrorCode::OffsetOutOfRange
+        | ErrorCode::CorruptMessage
+        | ErrorCode::KafkaStorageError => Some(ErrorCode::NotLeaderOrFollower),
+        _ => None,
     }
 }
 

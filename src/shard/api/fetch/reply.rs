@@ -13,6 +13,7 @@ use thalweg_wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, 
 use thalweg_wire::messages::TopicName;
 
 use super::call::{FetchCall, Outcome, Part, SessionCursor};
+use super::followers::ReplicaChoice;
 use super::kept::LogOffsets;
 use super::racks::ClientRack;
 use super::sessions::{PartitionSummary, Session, SessionId};
@@ -26,6 +27,7 @@ pub struct ReplyBuilder {
     /// The reply memory of the batches, until `finish`. The connection is then charged for them.
     _reserved: Reservation,
     pub rack: ClientRack,
+    pub replicas: ReplicaChoice,
     pub settings: ConsumerSettings,
     committed: bool,
     /// Record bytes that still fit into the response.
@@ -65,6 +67,7 @@ impl ReplyBuilder {
             context: call.context,
             _reserved: call.reserved,
             rack: call.rack,
+            replicas: call.replicas,
             settings: call.settings,
             committed: call.isolation == Isolation::ReadCommitted,
             left: call.bytes_max,
@@ -156,7 +159,7 @@ impl ReplyBuilder {
 /// records. A verification recognises a used-up quota by the throttle time.
 #[cold]
 fn fail_withheld_reads(call: &mut FetchCall) {
-    let is_verification = call.is_out_of_memory && call.any_replica && !call.rack.is_local();
+    let is_verification = call.is_out_of_memory && call.replicas.is_inspection;
     let must_fail = |it: &FetchedPart| {
         CopyId::of(it.plan.stream).is_some() || is_verification && !it.plan.is_empty()
     };

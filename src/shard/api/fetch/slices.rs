@@ -23,7 +23,6 @@ use thalweg_wire::{ErrorCode, fetch_reply};
 use super::call::{FetchCall, Outcome, Part};
 use super::incremental::{position_of, read_request};
 use super::kept::{KeptFetch, Lookup};
-use super::racks::ClientRack;
 use super::reply::ReplyBuilder;
 use super::unprocessed::{RequestItem, Unread};
 
@@ -125,12 +124,9 @@ impl Shard {
         }
         let context = reply.context;
         self.measure_fetch(&reply);
-        let rack = std::mem::take(&mut reply.rack);
+        let (rack, choice) = (std::mem::take(&mut reply.rack), reply.replicas);
         let mut reply = reply.finish();
-        let preferred = match rack {
-            ClientRack::Unused => Vec::new(),
-            _ => self.view().preferred_replicas(&rack, &mut reply),
-        };
+        let preferred = self.direct_consumer(context, &rack, choice, &mut reply);
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(context.connection);
             traffic.count_fetch(&self.metadata, &reply, client);
@@ -206,8 +202,8 @@ impl FetchCall {
         let place = PartIndex(self.parts.len() as u32);
         let params = read_request(position_of(partition), self.isolation);
         let version = self.context.to.version;
-        let locate = || match &partition.set_aside {
-            None => metadata.readable_partition(topic, index, version, self.any_replica),
+        let mut locate = || match &partition.set_aside {
+            None => metadata.readable_partition(topic, index, version, &mut self.replicas),
             Some(address) => metadata.set_aside_copy(topic, index, address),
         };
         let lookup = match kept.filter(|_| partition.set_aside.is_none()) {

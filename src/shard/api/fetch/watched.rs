@@ -31,8 +31,8 @@ impl Shard {
         let conditions = Conditions {
             metadata_version: self.metadata.image()?.version(),
             api_version: call.context.to.version,
-            any_replica: call.any_replica,
-            is_in_rack: call.rack.is_local(),
+            allows_followers: call.replicas.allows_followers,
+            is_inspection: call.replicas.is_inspection,
         };
         let connection = call.context.connection;
         let calls = &self.requests.calls;

@@ -64,6 +64,8 @@ pub struct ResponseOptions {
     listener: Option<ListenerId>,
     /// `Workaround::DelayLeaders` applies.
     delays_leaders: bool,
+    /// `Workaround::RedirectRepeatedFetch` applies.
+    repeats_fetches: bool,
     /// `Workaround::Disconnect` applies, and the request allows topics to be created. By default
     /// only the requests of librdkafka's producers do.
     is_rdkafka_producer: bool,
@@ -135,6 +137,7 @@ impl Shard {
         ResponseOptions {
             listener: connections.get(id).map(|it| it.listener),
             delays_leaders: connections.needs(id, Workaround::DelayLeaders),
+            repeats_fetches: connections.needs(id, Workaround::RedirectRepeatedFetch),
             is_rdkafka_producer: request.allow_auto_topic_creation
                 && connections.needs(id, Workaround::Disconnect),
             omits_itself: connections.needs(id, Workaround::OmitItselfIfLeftOut),
@@ -229,7 +232,7 @@ pub(super) fn metadata_response(
     // leader gets no hint from it, and waits for its next refresh.
     let is_listed = |metadata: &Metadata, node| {
         let leads = || metadata.sets().any(|set| set.leader == Some(node));
-        metadata.is_leaving(node) && (options.delays_leaders || leads())
+        metadata.is_leaving(node) && (options.delays_leaders || options.repeats_fetches || leads())
     };
     brokers.extend(view.brokers_matching(context.connection, is_listed));
     if options.omits_itself {

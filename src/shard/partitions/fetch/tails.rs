@@ -82,7 +82,7 @@ impl ReplicaManager {
     ) -> Option<FetchedPart> {
         (ask.bytes_max, ask.first_whole) = (bytes_max, false);
         let place = PartIndex(0);
-        let plan = self.plan_read(&FetchPart { place, stream, ask }, false);
+        let plan = self.plan_read(&FetchPart { place, stream, ask }, true);
         // No fetch has this id, so the result of a read from the disk is dropped.
         let id = self.reads.next_fetch_id();
         match self.start_read(id, 0, plan.ok()?, FETCH_BATCHES_MIN, false) {

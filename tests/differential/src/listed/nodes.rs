@@ -45,16 +45,6 @@ pub const LISTED: &[Listed] = &[
     listed("DescribeProducers", &["nodes/one, by 3000"],
         &[["topics[~-topic].partitions[0].error_message", "null", "<some>"]],
         "Thalweg adds an error message"),
-    listed("Fetch", &["nodes/*"], &[
-        ["responses[*].partitions[*].error_code", "0", "6"],
-        ["responses[*].partitions[*].high_watermark", "*", "-1"],
-        ["responses[*].partitions[*].last_stable_offset", "*", "-1"],
-        ["responses[*].partitions[*].log_start_offset", "0", "-1"],
-        ["responses[*].partitions[*].records[0]", "{*}", "absent"],
-        ["responses[*].partitions[*].current_leader.leader_id", "-1", "*"],
-        ["responses[*].partitions[*].current_leader.leader_epoch", "-1", "*"],
-        ["node_endpoints[*]", "absent", "{node_id=* port=<some> rack=null}"],
-    ],  "followers do not serve consumers, and redirect them to the leader"),
     listed("OffsetForLeaderEpoch", &[
         "nodes/this epoch, as if the next had begun, by 1000",
         "nodes/this epoch, as if the next had begun, by 3000",

@@ -2,7 +2,7 @@
 //! name cover ACLs and topics.
 
 use super::Cluster;
-use simulator::broker::{batch_of, fetch_of, produce_of};
+use simulator::broker::{LEADER_ONLY_FETCH, batch_of, fetch_of, produce_of};
 use simulator::cluster::{ClientSocket, Reply};
 use thalweg_base::Span;
 use thalweg_base::random::{Random, fuzz_runs};
@@ -11,7 +11,7 @@ use thalweg_wire::messages::{FetchRequest, FetchResponse};
 const PARTITIONS: usize = 6;
 
 fn fetch_on(cluster: &mut Cluster, socket: ClientSocket, request: &FetchRequest) -> FetchResponse {
-    let sent = cluster.send_on(socket, request, 12);
+    let sent = cluster.send_on(socket, request, LEADER_ONLY_FETCH);
     let mut found = None;
     cluster.until("the fetch is answered", |cluster| {
         if let Reply::Received(response) = cluster.reply::<FetchRequest>(sent) {
@@ -51,9 +51,10 @@ fn a_kept_fetch_answers_as_the_plain_path_does_while_leaders_change() {
         let request = fetch_of(&Vec::from_iter(parts), 5, 1);
         let plain = request.clone().with_max_wait_ms(0);
 
-        let before = cluster.call(0, &plain, 12);
+        // Whether a follower serves a later version depends on the connection.
+        let before = cluster.call(0, &plain, LEADER_ONLY_FETCH);
         let found = fetch_on(&mut cluster, socket, &request);
-        let after = cluster.call(0, &plain, 12);
+        let after = cluster.call(0, &plain, LEADER_ONLY_FETCH);
 
         // A preferred leader may return at any time.
         assert!(found == before || before != after, "{found:?}\n{before:?}");

@@ -8,6 +8,7 @@
 
 mod access;
 mod acks_one;
+mod backlog;
 mod balance;
 mod chance;
 mod cleanup_defaults;
@@ -24,6 +25,7 @@ mod disks;
 mod elections;
 mod encryption;
 mod first_requests;
+mod followers;
 mod group_lag;
 mod growth;
 mod handover;

@@ -165,7 +165,7 @@ fn the_leader_sends_a_consumer_to_the_follower_in_its_rack_without_waiting() {
     assert_eq!((data.log_start_offset, data.high_watermark), (0, 1));
     assert_eq!(it.fetch(it.leader, 0), Redirect(it.near));
     assert_eq!(it.fetch(it.near, 0), records(&["one"]));
-    assert_eq!(it.fetch(it.far, 0), Error(NotLeaderOrFollower, None));
+    assert_eq!(it.fetch(it.far, 0), records(&["one"]));
 }
 
 #[test]
