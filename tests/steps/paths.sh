@@ -14,7 +14,7 @@ on_change 'src/wire src/framing' mutated instructions differential_three
 on_change 'src/txn' elastic streams
 on_change 'src/groups tests/clients/late_heartbeats.py' late_heartbeats
 on_change 'src/groups src/shares' commands distributed
-on_change 'src/access src/tls' decisions secure_cluster secure_rollout secure_steering
+on_change 'src/access src/files src/tls' decisions secure_cluster secure_rollout secure_steering
 on_change 'src/admin' apache
 on_change 'src/server' small_volume stalled_core
 on_change 'src/store' tiered_azurite tiered_gcs_client

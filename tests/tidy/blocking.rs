@@ -12,12 +12,12 @@ const BLOCKING: &str = "fs:: File::open File::create File::options OpenOptions::
     write_durably( space_of( to_socket_addrs address::resolve .resolve() resolve_own( \
     TcpStream::connect connect_timeout( ureq:: Command::new thread::sleep print! println! eprint! \
     eprintln! dbg! stdin() stdout() stderr() open_cached( Arc<File> runtime::probe crate::probe \
-    open_in( unlink_in(";
+    open_in( unlink_in( thalweg_files::read_bytes thalweg_files::read_text";
 
 /// The paths whose code no core runs. Cores call into `server` only through `security` and the log.
 const NOT_ON_CORES: &str = "src/cli/ src/client/ src/console/ src/load/ src/runtime/probe/ \
     src/runtime/conformance src/runtime/real/rig.rs src/runtime/shadow.rs src/runtime/screen.rs \
-    src/runtime/process.rs src/runtime/terminal.rs src/server/ src/protobuf-build/";
+    src/runtime/process.rs src/runtime/terminal.rs src/server/ src/protobuf-build/ src/files/";
 const ON_CORES: [&str; 2] = ["src/server/security/", "src/server/logs/"];
 
 /// The other files with such calls: how many lines have one, and why no event loop waits there.

@@ -5,7 +5,7 @@ use kafka_protocol::protocol::Request;
 
 use super::lies::Hidden;
 use simulator::broker::configs::{self, SET, edit_of};
-use simulator::broker::{create_topic_request, fetch_of, name, produce_of};
+use simulator::broker::{LEADER_ONLY_FETCH, create_topic_request, fetch_of, name, produce_of};
 use simulator::clients::fetched::{self, Offsets, Record};
 use simulator::cluster::clients::assert_retriable;
 use simulator::cluster::{Cluster, TIMEOUT};
@@ -351,7 +351,7 @@ impl World {
         let mut last = PartitionData::default();
         self.until("a fetch returns something", |world| {
             let code = |it: &FetchResponse| it.responses[0].partitions[0].error_code;
-            let mut response = world.call_leader(place, (&request, 11), code);
+            let mut response = world.call_leader(place, (&request, LEADER_ONLY_FETCH), code);
             last = response.responses.remove(0).partitions.remove(0);
             let has_batches = last.records.as_ref().is_some_and(|it| !it.is_empty());
             has_batches || last.error_code != 0 || last.last_stable_offset == offset
