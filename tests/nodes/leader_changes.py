@@ -104,7 +104,7 @@ class Load:
         self.cluster.until("all records are read", lambda: not behind(), behind)
 
     def is_round_sent_by_leaders(self) -> bool:
-        """Runs a round, and returns whether each node has sent just the partitions that it leads."""
+        """Runs a round, and returns whether each node has sent just what it leads."""
         expected = self.cluster.records_sent() + self.leaders()
         self.run_round()
         with contextlib.suppress(AssertionError):
