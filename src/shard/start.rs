@@ -8,7 +8,8 @@ use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::metadata::start_position::StartPosition;
 use crate::partitions::damage::{
-    report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
+    report_failed_journal, report_lost_changes, report_lost_metadata, report_lost_partitions,
+    report_stray_records,
 };
 use crate::view::BrokerView;
 use thalweg_base::{ShardId, Span, is_planted};
@@ -542,18 +543,7 @@ impl Shard {
 
     /// Handles the failure of this shard's journal, which leaves its partitions without a leader.
     pub(super) fn local_journal_failed(&mut self) {
-        let error = self.replicas.journal.failure();
-        let remedy = match error.is_some_and(|it| it.is_out_of_space()) {
-            true => "the disk is full, so free some space, and run 'thalweg doctor'",
-            false => "check the disk (dmesg, smartctl)",
-        };
-        thalweg_base::error!(
-            ?error,
-            "the journal of shard {} has failed: its partitions have no leader until a restart; \
-             {remedy}",
-            self.id
-        );
-
+        report_failed_journal(self.id, self.replicas.journal.failure());
         self.turn.broadcast(|| Message::Failed);
         let version = self.metadata.latest_version();
         if let Some(controller) = &mut self.controller {

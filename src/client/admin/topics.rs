@@ -61,8 +61,8 @@ impl Admin {
         Err(failure)
     }
 
-    /// Gives up records of a tiered topic, in each partition of `ends_max` up to that offset at most.
-    /// For the other partitions it is a dry run. Returns the records' end in each, or 0 without any.
+    /// Gives up records of a tiered topic, in each partition of `ends_max` up to that offset at
+    /// most. For the others it is a dry run. Returns the records' end in each, or 0 without any.
     pub fn abandon(
         &self,
         name: &str,

@@ -119,9 +119,9 @@ fn check_data_dir(
         DirectIo::Refused { .. } | DirectIo::LargeSectors { .. } if allow_buffered => true,
         DirectIo::LargeSectors { sector } => {
             return Err(Failure::data_dir(format!(
-                "{} has sectors of {sector}, which are too large for direct writes of 4 KiB: choose \
-                 a --data-dir with sectors of at most 4 KiB, or allow slower writes through the \
-                 page cache with --allow-buffered",
+                "{} has sectors of {sector}, which are too large for direct writes of 4 KiB: \
+                 choose a --data-dir with sectors of at most 4 KiB, or allow slower writes through \
+                 the page cache with --allow-buffered",
                 path.display()
             )));
         }

@@ -8,6 +8,7 @@ use thalweg_cluster::{Command, Metadata};
 use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
 use thalweg_log::LogError;
 use thalweg_replication::RepairEvent;
+use thalweg_runtime::DiskError;
 
 use super::ReplicaManager;
 
@@ -176,6 +177,19 @@ pub fn report_scrub(found: &[LostRange], metadata: &Metadata) {
             "the scrub found damaged records; {ADVICE}"
         );
     }
+}
+
+/// Logs that a shard's journal has failed, and what to do about it.
+pub fn report_failed_journal(shard: ShardId, error: Option<DiskError>) {
+    let remedy = match error.is_some_and(|it| it.is_out_of_space()) {
+        true => "the disk is full, so free some space, and run 'thalweg doctor'",
+        false => "check the disk (dmesg, smartctl)",
+    };
+    thalweg_base::error!(
+        ?error,
+        "the journal of shard {shard} has failed: its partitions have no leader until a restart; \
+         {remedy}"
+    );
 }
 
 /// Logs that this shard has records of a partition that is missing from the metadata.
