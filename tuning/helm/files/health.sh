@@ -82,6 +82,8 @@ started() {
 
 is_in_maintenance() { grep -qsx -e all -e "$NODE_ID" /etc/thalweg/config/maintenance; }
 
+is_only_node() { grep -qsx 1 /etc/thalweg/config/nodes; }
+
 # The first name shows that DNS works.
 is_service_deleted() {
     getent hosts kubernetes.default.svc >/dev/null && ! getent hosts "$DOMAIN" >/dev/null
@@ -96,6 +98,8 @@ wait_to_stop() {
         current=$(state)
         case $current in
             healthy | full | faults | slow-nodes | own-replicas | own-store) break ;;
+            # An upgrade may change the protocol of a single node, and this script sees it first.
+            refused) if is_only_node; then break; fi ;;
         esac
         if is_service_deleted; then current=uninstalled; fi
         if [ "$current" != "$previous" ]; then
