@@ -326,7 +326,7 @@ data:
             current=$(state)
             case $current in
                 healthy | full | faults | slow-nodes | own-replicas | own-store) break ;;
-                # An upgrade may change the protocol of a single node, and this script sees it first.
+                # An upgrade may change the protocol of a single node before that has stopped.
                 refused) if is_only_node; then break; fi ;;
             esac
             if is_service_deleted; then current=uninstalled; fi
