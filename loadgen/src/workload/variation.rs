@@ -207,7 +207,6 @@ mod tests {
             ("--idle 4000000000", "1,000,000 each"),
             ("--in-flight 4000000000", "1,000,000 each"),
             ("--producers 50000 --partitions 50000", "20,000,000"),
-            ("--keys uniform:4000000000", "50,000,000 keys"),
         ] {
             let refusal = variants(flags, &[]).err().unwrap_or_default();
 

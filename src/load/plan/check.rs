@@ -26,8 +26,6 @@ const CONNECTIONS_MAX: u32 = 1_000_000;
 const CONSUMERS_MAX: u64 = 10_000;
 /// The most pairs of a client and a partition. Each has a position in memory.
 const STREAMS_MAX: u64 = 20_000_000;
-/// The most distinct keys. Each takes 16 bytes in the table from which keys are drawn.
-const KEYS_MAX: u32 = 50_000_000;
 
 /// The periods of bursts. A run keeps an entry for each burst, and a stamp's time wraps at 71 min.
 const BURST_PERIODS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_hours(1);
@@ -99,10 +97,6 @@ impl Plan {
         refuse(
             consumers.max(self.all_producers().into()) * self.all_partitions() > STREAMS_MAX,
             "producers or consumers times partitions are at most 20,000,000",
-        )?;
-        refuse(
-            matches!(self.keys, Keys::Uniform(count) | Keys::Zipf(count, _) if count > KEYS_MAX),
-            "at most 50,000,000 keys",
         )
     }
 
