@@ -11,6 +11,7 @@ use super::offset::Offset;
 use super::partitions::Partitions;
 use super::read::{FetchParams, ReadPlan};
 use super::replicated::SetId;
+use super::set_aside::CopyId;
 use super::streams::StreamMap;
 use thalweg_base::is_planted;
 use thalweg_journal::StreamId;
@@ -54,6 +55,8 @@ impl Partitions {
         params: &FetchParams,
     ) -> Result<ReadPlan, LogError> {
         let followed = self.set_of(stream).filter(|set| !self.led.contains(set));
+        // Records that are set aside have no leader, and only this node can serve them.
+        let followed = followed.filter(|_| CopyId::of(stream).is_none());
         let Some((partition, set)) = self.find(stream).zip(followed) else {
             return self.plan_read(stream, params);
         };

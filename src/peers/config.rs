@@ -78,8 +78,7 @@ impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-    /// Returns false only for a simulated node of a release before `OLDEST_PEER`, which neither
-    /// sends its level in the handshake nor refuses a peer.
+    /// Returns false only for a simulated node of a release before `OLDEST_PEER`.
     pub(crate) fn sends_level(&self) -> bool {
         self.level >= OLDEST_PEER.version.level()
     }

@@ -6,7 +6,7 @@
 use crate::Peers;
 use crate::hello::Greetings;
 use thalweg_base::NodeId;
-use thalweg_cluster::OLDEST_PEER;
+use thalweg_cluster::{MetadataVersion, OLDEST_PEER};
 
 /// Returns the message that names a refused node, and says what to do.
 pub fn older_node_refusal(node: NodeId) -> String {
@@ -28,6 +28,7 @@ impl Peers {
     /// Returns whether the node that has completed this handshake must be refused.
     pub(crate) fn is_older(&self, greetings: &Greetings) -> bool {
         let is_older = greetings.remote_level < Some(OLDEST_PEER.version.level());
-        is_older && self.config.sends_level()
+        // A simulated node of an earlier release refuses no peer.
+        is_older && self.config.level == MetadataVersion::LATEST.level()
     }
 }
