@@ -57,6 +57,10 @@ step_kept_data() {
         kept_single $kept/release-0edef7c/sorted.{tar.zst,json} &&
         kept_release $kept/release-c433d6c &&
         kept_single $kept/release-c433d6c/sorted.{tar.zst,json} &&
+        kept_release $kept/release-62e8fd3 &&
+        kept_single $kept/release-62e8fd3/sorted.{tar.zst,json} &&
+        BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \
+            kept_single $kept/release-62e8fd3/tiered.{tar.zst,json} &&
         BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \
             kept_single $kept/release-c433d6c/tiered.{tar.zst,json} &&
         BROKER_OPTIONS="--override remote.log.storage.url=file://$SCRATCH/bucket" \

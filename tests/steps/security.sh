@@ -7,6 +7,9 @@ step secure_node     ci       150 shared "$SECURITY_NEEDS" 'each client logs in 
 step secure_cluster  rotating 180 shared "$SECURITY_NEEDS" 'the same on three nodes, with rotation and a kill'
 step secure_steering rotating  60 shared openssl,python,java 'SASL_SSL connections move to the shard of their partition'
 step secure_rollout  rotating  60 shared python 'a plaintext cluster is secured node by node, under load'
+step secure_upgrade  ci        90 shared python 'secured nodes are upgraded under load, and then refuse a start without their file'
+
+after secure_upgrade build_released
 
 SECURED_LIBRARIES=(java librdkafka franz-go sarama kafkajs aiokafka kafka-python kcat)
 
@@ -25,6 +28,14 @@ step_secure_rollout() {
     timeout -k 9 400 "$CACHE/venv/bin/python" -B tests/nodes/secured_rollout.py \
         "$TARGET/tests/thalweg" "$SCRATCH/rollout" && return
     log_ends "$SCRATCH"/rollout/n?.log
+    return 1
+}
+
+step_secure_upgrade() {
+    step_build_released && mkdir "$SCRATCH/upgrade" || return
+    timeout -k 9 400 "$CACHE/venv/bin/python" -B tests/nodes/secured_upgrade.py \
+        "$TARGET/tests/thalweg" "$SCRATCH/upgrade" "$RELEASED_BROKER" && return
+    log_ends "$SCRATCH"/upgrade/n?.log
     return 1
 }
 
