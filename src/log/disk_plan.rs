@@ -83,10 +83,38 @@ pub struct DiskPlanner {
     reports: BTreeMap<ShardId, (DiskReport, Ticks)>,
     /// The last estimates of the bytes that the journals can use, newest first, by file system.
     capacities: BTreeMap<u64, [u64; ESTIMATES]>,
-    /// The last sums of `DiskReport::duplicate_bytes`, likewise.
-    duplicates: BTreeMap<u64, [u64; ESTIMATES]>,
+    moves: BTreeMap<u64, MoveAllowance>,
     /// The sum of `SpaceReport::appended` at the last plan, by file system.
     appended: BTreeMap<u64, u64>,
+}
+
+/// The bytes by which a file system may exceed its mark because of moves between its shards.
+///
+/// A move stores its partitions twice, and that space comes back without a deletion. It also leaves
+/// dead bytes on the source, and prepared files on both shards. Those go only as the journals are
+/// overwritten, so their allowance shrinks by what producers write afterwards.
+#[derive(Debug, Default)]
+struct MoveAllowance {
+    /// The last sums of `DiskReport::duplicate_bytes`. The largest counts, because the two shards
+    /// report at different times, and the switch may lie in between.
+    duplicates: [u64; ESTIMATES],
+    overhead: u64,
+}
+
+impl MoveAllowance {
+    /// Returns the allowance, given the reports and the bytes appended since the last ones.
+    fn update(&mut self, reports: &[&DiskReport], appended: u64) -> u64 {
+        let duplicates = reports.iter().map(|it| it.duplicate_bytes).sum();
+        let duplicates = largest_recent(&mut self.duplicates, duplicates);
+        self.overhead = self.overhead.saturating_sub(appended);
+        if duplicates > 0 {
+            let dead: u64 = reports.iter().map(|it| it.tolerated_dead_bytes).sum();
+            // This is the space that the journals need for their own work.
+            let files = reports.iter().map(|it| it.space.low.0).fold(0, u64::max);
+            self.overhead = dead + files;
+        }
+        duplicates + self.overhead
+    }
 }
 
 /// The sum of the reports of one file system.
@@ -165,10 +193,6 @@ impl DiskPlanner {
     /// A query of free space is older than the sizes of the journals. The files that were deleted
     /// in between seem to be another program's, and would cause a second deletion of their size. So
     /// only the largest of the last few estimates of the journals' capacity counts.
-    ///
-    /// A move between shards stores its partitions twice for a while. That may exceed the mark,
-    /// because the space comes back without a deletion. The two shards report at different times,
-    /// and the switch may lie in between, so here too the largest of the last few sums counts.
     fn measure(&mut self, id: u64, shards: &[ShardId], percent: u64, now: Ticks) -> Option<Disk> {
         let recent_report = |shard: &ShardId| {
             let (report, at) = self.reports.get(shard)?;
@@ -180,10 +204,10 @@ impl DiskPlanner {
         let usable = reports.iter().map(|it| it.space.disk.usable.0).min()?;
         let (files, recent): (u64, u64) = (sum_of(|it| it.files.0), sum_of(|it| it.recent.0));
         let capacity = largest_recent(self.capacities.entry(id).or_default(), usable + files);
-        let duplicates = reports.iter().map(|it| it.duplicate_bytes).sum();
-        let duplicates = largest_recent(self.duplicates.entry(id).or_default(), duplicates);
         let appended: u64 = sum_of(|it| it.appended.0);
         let before = self.appended.insert(id, appended).unwrap_or(appended);
+        let appended = appended.saturating_sub(before);
+        let allowance = self.moves.entry(id).or_default().update(&reports, appended);
         let mut ages = RecordAges::default();
         reports.iter().for_each(|it| ages.add(&it.ages));
         // The journal needs free space to reclaim trimmed fronts.
@@ -196,10 +220,10 @@ impl DiskPlanner {
             wanted: disk
                 .free_at(percent)
                 .0
-                .saturating_sub(duplicates)
+                .saturating_sub(allowance)
                 .max(needed),
             needed,
-            appended: appended.saturating_sub(before),
+            appended,
             tolerated: dead + ages.trimmed_bytes - fronts,
             ages,
         })

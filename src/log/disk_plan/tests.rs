@@ -104,19 +104,24 @@ fn a_step_takes_a_share_of_records_with_one_timestamp() {
 }
 
 #[test]
-fn nothing_is_deleted_for_the_copy_of_a_move_unless_producers_need_its_space() {
+fn nothing_is_deleted_for_a_move_unless_producers_need_its_space() {
     let with_copy = |usable| DiskReport {
-        duplicate_bytes: 170,
+        duplicate_bytes: 100,
         ..report(usable)
     };
+    let mut written = report(160);
+    written.space.appended = ByteCount(20);
     let mut planner = DiskPlanner::default();
-    let mut deleted_after = |report| deleted(plans_of(&mut planner, &[(0, report)], 80)[0]);
+    let mut deletes = |report| plans_of(&mut planner, &[(0, report)], 80)[0].is_deleting;
 
-    let during_the_copy = deleted_after(with_copy(60));
-    let after_the_switch = [(); ESTIMATES].map(|()| deleted_after(report(60)));
+    let during_the_copy = deletes(with_copy(60));
+    let just_after_the_switch = deletes(report(60));
+    let while_idle = (0..2 * ESTIMATES).any(|_| deletes(report(160)));
+    let after_writes = deletes(written);
 
-    assert_eq!((during_the_copy, after_the_switch), (0, [0, 0, 0, 10]));
-    assert_eq!(deleted(plan(with_copy(49), 80)), 10);
+    assert!(!during_the_copy && !just_after_the_switch && !while_idle);
+    assert!(after_writes);
+    assert!(plan(with_copy(49), 80).is_deleting);
 }
 
 #[test]

@@ -67,7 +67,10 @@ impl Reporter<'_> {
     /// Returns a topic's state and its explanation, or `None` if the topic lies as it should.
     fn state(&self, topic: &Topic, due: Option<DueMoves>) -> Option<(ShardMoveState, String)> {
         use ShardMoveState::{Limited, Moving, Off, Waiting};
+        // The move of a failed shard never ends.
+        let has_failed_shard = matches!(self.pause, Some(Pause::FailedShard(_)));
         let running = self.scheduler.and_then(Scheduler::running);
+        let running = running.filter(|_| !has_failed_shard);
         if let Some(what) = running.map(|it| &it.what).filter(|it| it.topic == topic.id) {
             let (count, rate) = (what.partitions.len(), ByteCount(self.settings.rate));
             let detail = format!(

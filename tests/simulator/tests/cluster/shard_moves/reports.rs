@@ -36,6 +36,7 @@ fn until_reported(cluster: &mut Cluster, state: ShardMoveState, words: &str) {
     cluster.until(words, |it| {
         it.advance(Span::millis(100));
         let topics = &it.shard_reports(0)[0].topics;
+        println!("{topics:?}");
         matches!(&topics[..], [it] if it.state == state && it.detail.contains(words))
     });
 }
@@ -151,6 +152,7 @@ fn each_running_node_of_a_cluster_names_the_replica_that_its_move_waits_for() {
     cluster.until_healthy();
     cluster.create_topic(0, TOPIC, 6);
     cluster.until_healthy();
+    configure(&mut cluster, ENABLE_KEY, "true");
     cluster.kill(2);
     cluster.until_fenced(2);
 
