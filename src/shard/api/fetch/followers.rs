@@ -39,6 +39,16 @@ pub struct ReplicaChoice {
     pub redirects_to_leader: bool,
     /// Whether a partition of the fetch has been found on a follower.
     pub has_follower: bool,
+    /// Whether the fetch reads records that this node has set aside.
+    pub has_copy: bool,
+}
+
+impl ReplicaChoice {
+    /// Notes a read of records that were set aside. No other node has them, so neither the rules
+    /// for followers nor their errors apply.
+    pub fn note_copy(&mut self) {
+        (self.has_copy, self.allows_followers) = (true, false);
+    }
 }
 
 /// What the last Fetch response of a connection has told its client.

@@ -153,7 +153,7 @@ impl BrokerView<'_> {
                     return Some(follower);
                 }
                 let leader = self.cluster_metadata()?.set(location.set?)?.leader;
-                if leader == Some(self.config.node) || choice.is_inspection {
+                if leader == Some(self.config.node) || choice.is_inspection || choice.has_copy {
                     return None;
                 }
                 let error = partition.error;

@@ -204,7 +204,10 @@ impl FetchCall {
         let version = self.context.to.version;
         let mut locate = || match &partition.set_aside {
             None => metadata.readable_partition(topic, index, version, &mut self.replicas),
-            Some(address) => metadata.set_aside_copy(topic, index, address),
+            Some(address) => {
+                self.replicas.note_copy();
+                metadata.set_aside_copy(topic, index, address)
+            }
         };
         let lookup = match kept.filter(|_| partition.set_aside.is_none()) {
             Some(kept) => kept.look_up((topic.id, index), place, params, locate)?,

@@ -287,22 +287,22 @@ fn a_fetch_whose_version_has_no_addresses_names_no_leader() {
     let (mut cluster, _, client) = start(8);
     let topic = FetchTopic::default()
         .with_topic_id(metadata(&mut cluster, client).topics[0].topic_id)
-        .with_partitions(vec![FetchPartition::default()]);
+        .with_partitions(vec![FetchPartition::default().with_current_leader_epoch(0)]);
 
     let request = FetchRequest::default().with_topics(vec![topic]);
     let reply = cluster.call(client.0, &request, 15);
 
     let partition = &reply.responses[0].partitions[0];
-    assert_eq!(partition.error_code, 6);
+    assert_eq!(partition.error_code, 74);
     assert_eq!(partition.current_leader.leader_id, -1);
 }
 
 #[test]
-fn a_fetch_from_a_follower_names_the_leader_and_its_address() {
+fn a_fetch_with_a_stale_epoch_at_a_follower_names_the_leader_and_its_address() {
     let (mut cluster, leader, client) = start(8);
     let topic = FetchTopic::default()
         .with_topic_id(metadata(&mut cluster, client).topics[0].topic_id)
-        .with_partitions(vec![FetchPartition::default()]);
+        .with_partitions(vec![FetchPartition::default().with_current_leader_epoch(0)]);
 
     let request = FetchRequest::default().with_topics(vec![topic]);
     let reply = cluster.call(client.0, &request, 16);
