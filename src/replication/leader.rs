@@ -238,9 +238,10 @@ impl LeaderState {
 
     /// Returns the priority of a follower's catch-up on this set.
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
-        if self.is_in_maximal_isr(node) || self.second_copy.awaited().any(|it| *it == node) {
+        let mut needed = self.successors.iter().chain(self.second_copy.awaited());
+        if self.is_in_maximal_isr(node) {
             CatchUpPriority::Awaited
-        } else if !self.set.has_min_isr() || self.successors.contains(&node) {
+        } else if !self.set.has_min_isr() || needed.any(|it| *it == node) {
             match self.set.kind.is_internal {
                 true => CatchUpPriority::InternalNeeded,
                 false => CatchUpPriority::Needed,
@@ -300,7 +301,8 @@ pub enum CatchUpPriority {
     /// Like `Needed`, for internal topics, on which all offset commits and transactions depend.
     InternalNeeded,
     /// The set takes no writes with acks=all until the follower is in its ISR: it is below its min
-    /// ISR, or its leader shuts down. Of these sets, the one that lacks least comes first.
+    /// ISR, has no other second copy, or its leader shuts down. Of these sets, the one that lacks
+    /// least comes first.
     Needed,
     /// Like `Repair`, for internal topics, which are small and which coordinators depend on.
     InternalRepair,
