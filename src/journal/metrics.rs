@@ -31,8 +31,8 @@ static BUDGET_LIMIT: Metric = Metric::gauge(
 );
 static STALLS: Metric = Metric::counter(
     "thalweg_journal_write_stalls_total",
-    "Times that a small write took 3 ms or longer, and three times as long as the fastest recent \
-     one.",
+    "Times that a small write took 3 ms or longer. On an evenly slow disk, it must also take three \
+     times as long as usual.",
 );
 static FULL: Metric = Metric::gauge(
     "thalweg_journal_full",

@@ -438,28 +438,25 @@ fn an_entry_after_a_pause_is_flushed_at_once_in_spite_of_a_limit() {
 }
 
 #[test]
-fn an_evenly_slow_disk_has_no_stalls_and_is_never_paced() {
+fn an_evenly_slow_disk_fails_one_trial_and_then_has_neither_a_limit_nor_stalls() {
     for micros in [3_500, 4_500, 6_000, 9_000] {
         let mut model = Model::warmed(1, Device::Even(Span::micros(micros)), Load::Open);
+        let stalls = |model: &Model| model.shards[0].journal.writer.pacer.stalls;
+        let stalls_before = stalls(&model);
 
-        let paced = model.paced_windows(6);
+        // That is longer than the wait for the next trial.
+        let paced = model.paced_windows(50);
 
-        let stalls = model.shards[0].journal.writer.pacer.stalls;
-        assert_eq!((paced, stalls), (0, 0), "{micros} us");
+        assert_eq!((paced, stalls(&model)), (0, stalls_before), "{micros} us");
     }
 }
 
 #[test]
-fn a_disk_that_becomes_evenly_slow_fails_the_trial_and_is_then_left_alone() {
-    for micros in [3_500, 6_000] {
-        let mut model = Model::warmed(1, Device::Unlimited, Load::Open);
-        model.device = Device::Even(Span::micros(micros));
+fn a_disk_that_was_evenly_slow_is_paced_once_it_is_fast_and_has_a_quota() {
+    let mut model = Model::warmed(1, Device::Even(Span::millis(9)), Load::Open);
 
-        let in_trial = model.paced_windows(20);
-        model.run(Load::Open, Span::seconds(52));
-        let later = model.paced_windows(44);
+    model.device = Device::Budgeted;
+    model.run(Load::Open, Span::seconds(25));
 
-        assert!((1..=4).contains(&in_trial), "{micros} us: {in_trial}");
-        assert_eq!(later, 0, "{micros} us");
-    }
+    assert_eq!(model.limits().len(), 1);
 }

@@ -9,13 +9,14 @@
 //! A virtual disk whose emulation counts against its machine's CPU quota stalls too, but its stalls
 //! only get shorter as the rate falls. So the limit falls further while they go on.
 //!
-//! A network volume can take several milliseconds for every write, at any rate. Those writes are no
-//! stalls, so a stall is measured against the fastest recent write.
-//!
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
 //! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
 //! fewer records get through. That trial holds only for its load, so a limit that starts to delay a
 //! very different load is dropped too, and learnt again if the stalls return.
+//!
+//! A network volume can take several milliseconds for every write, at any rate. Only the trial
+//! tells it from a throttled device with a standing queue. If the lowest step leaves the stalls,
+//! its mean write time is the device's usual one, and only much slower writes are stalls from then.
 //!
 //! Stalls that come at random pass any trial, because they also end at random. So a limit is set or
 //! lowered only if its pause is short compared with the stalls of two windows in a row.
@@ -30,12 +31,9 @@ use thalweg_base::{Span, Ticks};
 const WINDOW: Span = Span::millis(500);
 /// Larger groups are limited by the device's bandwidth. They neither wait nor count as stalls.
 pub const PACED_BYTES_MAX: usize = 64 << 10;
-/// A write has stalled if it took this long, and this multiple of the fastest recent flushed write.
+/// A write has stalled if it took this long, and this multiple of the usual write time.
 const STALL_MIN: Span = Span::millis(3);
 const STALL_FACTOR_MIN: u64 = 3;
-/// The fastest write is remembered for one or two of these periods. They exceed `HOLD`, because a
-/// queue at a throttled device makes every write slow while no limit is tried.
-const FASTEST_PERIOD: Span = Span::seconds(30);
 /// Writes that end within this time of each other have waited for the same stall.
 const SAME_STALL: Span = Span::millis(1);
 /// A window with this many stalls is throttled.
@@ -92,6 +90,9 @@ struct Window {
     stalls: u64,
     /// The time in which at least one write was stalled.
     stalled: Span,
+    /// The small writes with a flush that have ended, and the sum of their times.
+    flushed_writes: u64,
+    flushed_time: Span,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,15 +105,6 @@ struct Limit {
     throttled: Window,
     /// Throttled windows in a row. The limit is on trial while this is not zero.
     in_a_row: usize,
-}
-
-/// The shortest times of a flushed write in the current `FASTEST_PERIOD`, and in the previous one
-/// that had a write.
-#[derive(Debug, Default)]
-struct Fastest {
-    current: Option<Span>,
-    previous: Option<Span>,
-    period_ends: Ticks,
 }
 
 /// A shard's part in the device's budget of flushes.
@@ -137,7 +129,8 @@ pub struct Pacer {
     /// The stalled time of the previous window.
     stalled_before: Span,
     stall_ended: Ticks,
-    fastest: Fastest,
+    /// The lowest mean write time of a window since the last futile trial, or 0 without one.
+    usual_write_time: Span,
     next_write: Ticks,
     /// Stalls since the start.
     pub stalls: u64,
@@ -147,28 +140,14 @@ fn rate_min(shards: u64) -> u64 {
     (RATE_MIN * SHARDS_UNSCALED).div_ceil(shards)
 }
 
-impl Fastest {
-    #[inline]
-    fn note(&mut self, took: Span, now: Ticks) {
-        if now >= self.period_ends {
-            self.previous = self.current.take();
-            self.period_ends = now + FASTEST_PERIOD;
-        }
-        self.current = Some(self.current.map_or(took, |it| it.min(took)));
-    }
-
-    /// Returns whether a write that took this long has stalled.
-    #[inline]
-    fn is_stall(&self, took: Span) -> bool {
-        let fastest = || self.current.into_iter().chain(self.previous).min();
-        took >= STALL_MIN && fastest().is_none_or(|it| took.0 >= STALL_FACTOR_MIN * it.0)
-    }
-}
-
 impl Window {
     /// Returns the groups per second.
     fn rate(self) -> u64 {
         self.groups * Span::seconds(1).0 / WINDOW.0
+    }
+
+    fn mean_write_time(self) -> Option<Span> {
+        (self.flushed_time.0.checked_div(self.flushed_writes)).map(Span)
     }
 
     /// Returns whether the device throttled this window and pacing could help. It cannot if entries
@@ -284,9 +263,11 @@ impl Pacer {
         let took = now.since(began);
         // A write that only reaches the disk's cache says nothing about the time of a flush.
         if is_flushed {
-            self.fastest.note(took, now);
+            self.window.flushed_writes += 1;
+            self.window.flushed_time.0 += took.0;
         }
-        if self.fastest.is_stall(took) && now >= self.stall_ended + SAME_STALL {
+        let is_slow = took >= STALL_MIN && took.0 >= STALL_FACTOR_MIN * self.usual_write_time.0;
+        if is_slow && now >= self.stall_ended + SAME_STALL {
             self.window.stalled.0 += now.since(began.max(self.stall_ended)).0;
             self.stall_ended = now;
             // A write of the last window says nothing about the limit that was set since.
@@ -312,7 +293,13 @@ impl Pacer {
         let has_slowed = self
             .limit
             .is_some_and(|it| it.has_slowed(window, RECORDS_PERCENT_MIN));
+        let is_futile = self.limit.is_some_and(|it| it.is_futile(window, shards));
         let is_shared = totals.background_bytes - before.background_bytes >= BACKGROUND_BYTES_MIN;
+        if let Some(mean) = window.mean_write_time()
+            && (is_futile && !is_shared || mean < self.usual_write_time)
+        {
+            self.usual_write_time = mean;
+        }
         if let Some(limit) = &mut self.limit
             && is_shared
             && in_a_row == 0
@@ -320,7 +307,7 @@ impl Pacer {
         {
             limit.rate = limit.learnt;
             self.holds_until = now + HOLD;
-        } else if has_slowed || self.limit.is_some_and(|it| it.is_futile(window, shards)) {
+        } else if has_slowed || is_futile {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
             (self.limit, self.holds_until) = (None, now);
