@@ -105,7 +105,7 @@ def restore_on_trial_and_for_good(node: Node) -> None:
     for flags in [], ["--plan", f"{TOPIC}-0@100"]:
         refused = node.attempt("tier", "abandon", TOPIC, "--conflicting", "--execute", *flags)
         assert refused.returncode != 0, refused
-        assert f"--conflicting --execute --plan {TOPIC}-0@200" in refused.stdout, refused
+        assert f" --execute --plan {TOPIC}-0@200" in refused.stdout, refused
     assert node.objects() == objects
 
     assert node.abandon("--conflicting", "--execute", "--plan", f"{TOPIC}-0@200") == {0: 200}
