@@ -130,6 +130,7 @@ impl Run {
         } else {
             self.verify_bucket();
             self.verify_loss_of_an_object();
+            self.verify_starts_without_objects();
         }
         self.has_passed = true;
     }

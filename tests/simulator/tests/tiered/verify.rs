@@ -113,6 +113,16 @@ impl Run {
         }
     }
 
+    /// Asserts that acknowledged deletions hold, although a new leader lists none of their markers.
+    pub fn verify_starts_without_objects(&mut self) {
+        self.world.hide(|_| true);
+        self.world.restart();
+        for ledger in self.clients.iter().map(|it| &it.ledger) {
+            let start = self.world.offset(ledger.place, EARLIEST);
+            ledger.check_deleted(start, ledger.deleted_end);
+        }
+    }
+
     /// Deletes or damages the objects of one offset. That must be reported, and harm no others.
     pub fn verify_loss_of_an_object(&mut self) {
         let (world, place) = (&mut self.world, (transactions::TOPIC, 0));
