@@ -6,12 +6,17 @@
 use super::load::Load;
 use super::run::{Run, check_seeds};
 use simulator::cluster::random::scenario::pick;
+use thalweg_base::plant::plant;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 
 /// A slow node serves once it has copied its backlog. The longest is that of five producers in 11
 /// s, which takes 110 s at half the rate of one.
 const OUTAGE_MAX: Span = Span::seconds(150);
+
+/// Seeds with a slow disk and a min ISR of 1, and with two or three replicas.
+const LEADER_OF_TWO_CRASHES: u64 = 63;
+const SECOND_OF_THREE_IS_CUT_OFF: u64 = 58;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -118,8 +123,21 @@ fn a_demotion_makes_no_single_fault_worse() {
 }
 
 #[test]
+fn no_known_fault_is_made_worse() {
+    compare_with_demotion_off(LEADER_OF_TWO_CRASHES);
+    compare_with_demotion_off(SECOND_OF_THREE_IS_CUT_OFF);
+}
+
+#[test]
+#[should_panic(expected = "with demotion: Harm { is_offline: true")]
+fn a_demotion_that_prevents_a_failover_is_noticed() {
+    let _planted = plant("a demotion leaves one copy");
+    compare_with_demotion_off(LEADER_OF_TWO_CRASHES);
+}
+
+#[test]
 #[should_panic(expected = "with demotion")]
 fn a_demotion_that_leaves_one_copy_is_noticed() {
-    let _planted = thalweg_base::plant::plant("a demotion leaves one copy");
-    (2..20).for_each(compare_with_demotion_off);
+    let _planted = plant("a demotion leaves one copy");
+    compare_with_demotion_off(SECOND_OF_THREE_IS_CUT_OFF);
 }
