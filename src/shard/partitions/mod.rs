@@ -14,7 +14,6 @@ mod budget;
 mod compaction;
 pub mod damage;
 mod fetch;
-mod follower_lag;
 pub mod high_watermarks;
 mod offsets;
 mod produce;
@@ -130,7 +129,7 @@ pub struct ReplicaManager {
     /// Damaged records that were logged already.
     pub reported_damage: ReportedDamage,
     pub fault_monitor: query::FaultMonitor,
-    pub follower_lag: follower_lag::LagTracker,
+    pub follower_lag: query::LagTracker,
     /// Completed journal reads for follower catch-up.
     pub follower_reads: Vec<ReadDone>,
     pub(super) compactor: Compactor,
@@ -178,7 +177,7 @@ impl ReplicaManager {
             budget: Budget::default(),
             failed: false,
             fault_monitor: query::FaultMonitor::default(),
-            follower_lag: follower_lag::LagTracker::default(),
+            follower_lag: query::LagTracker::default(),
             full: false,
             logged_evictions: (EvictedProducers::default(), Ticks(0)),
             is_isolated: false,

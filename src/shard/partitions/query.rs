@@ -2,6 +2,7 @@
 //! DeleteRecords, answered once it is durable.
 
 mod faults;
+mod follower_lag;
 
 use std::collections::VecDeque;
 
@@ -18,6 +19,7 @@ use super::ReplicaManager;
 use super::acks::ReplyId;
 
 pub use faults::FaultMonitor;
+pub use follower_lag::LagTracker;
 
 /// The maximum number of copies in one page of `PartitionQuery::ListSetAside`.
 const LISTED_MAX: usize = 500;
