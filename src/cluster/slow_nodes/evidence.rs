@@ -55,8 +55,8 @@ impl Evidence<'_> {
 
     /// Returns the highest figure that the node has lately reported.
     pub fn highest(&self, measure: Measure) -> u64 {
-        let own = self.recent.iter().filter(|it| it.from == self.node);
-        own.map(|it| measure(&it.report)).max().unwrap_or(0)
+        let reports = self.recent.iter().filter(|it| it.from == self.node);
+        reports.map(|it| measure(&it.report)).max().unwrap_or(0)
     }
 
     /// Returns the longest delay that a witness has lately reported of itself or of a third node.

@@ -166,11 +166,11 @@ fn copying_ms(node: &Evidence<'_>) -> u64 {
 /// the longest. It also has the most to sort afterwards, when its lead in bytes is small.
 fn has_busiest_disk(node: &Evidence<'_>) -> bool {
     let work: Measure = |it| it.write_rate + it.read_rate;
-    let (own, is_sorting) = (node.highest(work), node.own.sorting_ms >= NOISE_MS);
-    let lead = if is_sorting { 0 } else { own / 8 };
+    let (highest, is_sorting) = (node.highest(work), node.own.sorting_ms >= NOISE_MS);
+    let lead = if is_sorting { 0 } else { highest / 8 };
     let has_queue = |it: &Received| it.report.disk_delay >= DISK_DELAY_MIN;
     (node.highest(|it| it.read_rate) > 0 || node.compared().any(has_queue))
-        && node.compared().all(|it| work(&it.report) < own - lead)
+        && node.compared().all(|it| work(&it.report) < highest - lead)
 }
 
 /// Returns whether the node sends or receives at least `rate_min`, and no other has shown that an
@@ -178,9 +178,9 @@ fn has_busiest_disk(node: &Evidence<'_>) -> bool {
 fn carries_most(node: &Evidence<'_>, rate_min: u64) -> bool {
     let directions: [Measure; 2] = [|it| it.send_rate, |it| it.receive_rate];
     directions.into_iter().any(|rate| {
-        let own = node.highest(rate);
-        let mut rivals = (node.compared()).filter(|it| rate(&it.report) >= own - own / 16);
-        own >= rate_min && rivals.all(|it| node.noise_ms(it.from) >= NOISE_MS)
+        let highest = node.highest(rate);
+        let mut rivals = (node.compared()).filter(|it| rate(&it.report) >= highest - highest / 16);
+        highest >= rate_min && rivals.all(|it| node.noise_ms(it.from) >= NOISE_MS)
     })
 }
 

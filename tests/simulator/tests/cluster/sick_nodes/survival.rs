@@ -1,7 +1,7 @@
 //! A cluster with a slow node survives every single fault that it survives with demotion off, and
 //! `acks=all` never means one disk because of a demotion.
 //!
-//! A run that is harmed is repeated with demotion off, and must then be harmed in the same way.
+//! A run with a bad outcome is repeated with demotion off, and must then have that outcome too.
 
 use super::load::Load;
 use super::run::{Run, check_seeds};
@@ -27,10 +27,13 @@ enum Fault {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Harm {
+struct Outcome {
     /// A partition takes no writes while the failed node is away.
     is_offline: bool,
-    /// An acknowledged record is on one disk only.
+    /// An acknowledged record is on one disk only, before the fault. With two replicas, the fault
+    /// itself causes that afterwards.
+    had_single_copy: bool,
+    /// The same after the fault.
     has_single_copy: bool,
 }
 
@@ -65,14 +68,14 @@ impl Load {
     }
 }
 
-fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Harm {
+fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Outcome {
     let mut run = Run::draw_any(seed, &[(AUTO_DEMOTE_KEY, &demotes.to_string())]);
     // A relaxed topic acknowledges what no disk has yet.
     let is_flushed = !run.is_relaxed;
     let (sick, sickness) = (run.pick_replica(), run.draw_sickness());
     run.sicken(sick, sickness);
     run.load.run_for(Span::seconds(8));
-    let mut has_single_copy = is_flushed && run.load.has_single_copy();
+    let had_single_copy = is_flushed && run.load.has_single_copy();
 
     let failed = run.pick_second_replica(sick);
     let fault = pick(
@@ -88,6 +91,7 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Harm {
         Fault::Stop => load.cluster.stop(failed),
         Fault::Isolation => load.cluster.isolate(failed),
     }
+    let mut has_single_copy = false;
     for _ in 0..3 {
         load.run_for(Span::seconds(1));
         has_single_copy |= is_flushed && load.has_single_copy();
@@ -98,22 +102,24 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Harm {
         });
     }
 
-    Harm {
+    Outcome {
         is_offline: !load.do_writes_resume(),
+        had_single_copy,
         has_single_copy,
     }
 }
 
 fn compare_with_demotion_off(seed: u64) {
     let with = fault_beside_a_sick_node(seed, true);
-    if with == Harm::default() {
+    if with == Outcome::default() {
         return;
     }
 
     let without = fault_beside_a_sick_node(seed, false);
 
-    let is_worse =
-        with.is_offline && !without.is_offline || with.has_single_copy && !without.has_single_copy;
+    let is_worse = with.is_offline && !without.is_offline
+        || with.had_single_copy && !without.had_single_copy
+        || with.has_single_copy && !without.has_single_copy;
     assert!(!is_worse, "with demotion: {with:?}; without: {without:?}");
 }
 
@@ -129,7 +135,7 @@ fn no_known_fault_is_made_worse() {
 }
 
 #[test]
-#[should_panic(expected = "with demotion: Harm { is_offline: true")]
+#[should_panic(expected = "with demotion: Outcome { is_offline: true")]
 fn a_demotion_that_prevents_a_failover_is_noticed() {
     let _planted = plant("a demotion leaves one copy");
     compare_with_demotion_off(LEADER_OF_TWO_CRASHES);
