@@ -116,7 +116,7 @@ module.exports = {
     await cluster.print("cluster demote 3");
 
     await tab.shows(/Node 3 is demoted[^]*goes on copying[^]*outside the ISR of \d+ partitions/);
-    await tab.shows(/Replicas in sync\s+\d+ of \d+[^]*is demoted, and copies/, card("Node 3"));
+    await tab.shows(/Demoted[^]*In sync\s+\d+ of \d+/, card("Node 3"));
     await tab.shows("copying, outside the ISR");
     await eventually(async () => assert.doesNotMatch(await tab.text(), /lack a replica in sync:/));
     await cluster.print("cluster promote 3");

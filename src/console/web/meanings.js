@@ -24,11 +24,7 @@ export const MEANINGS = new Map([
   ["Largest lag", LAG],
   ["Lag in time", LAG],
   ["Lag in records", "A group's row has the 50 topics with the most lag."],
-  ["Replicas in sync", "How many of the node's own replicas are in their partitions' ISR."],
-  [
-    "Under-replicated",
-    "The partitions that this node leads, and whose ISR lacks a replica, such as a demoted one.",
-  ],
+  ["Under-replicated", "Partitions led here whose ISR lacks a replica, such as a demoted one."],
   ["Batches", "The disk space of the node's retained batches."],
   ["Index", "The disk space that locates the batches, and the state of their producers."],
   ["Dead bytes", "Deleted batches and padding, in files that are not reclaimed yet."],

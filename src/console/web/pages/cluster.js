@@ -46,11 +46,7 @@ export const clusterPage = () => () => {
     cluster.data && movesCard(cluster.data.moves),
     loaded(summaries, () => [
       nodes.length > 1 && card("Map", [map(nodes), mapList(nodes)], muted(caption)),
-      h(
-        "div.nodes",
-        {},
-        nodes.map((node) => nodeCard(node, nodes)),
-      ),
+      h("div.nodes", {}, nodes.map(nodeCard)),
     ]),
   ];
 };
@@ -65,9 +61,6 @@ export function health(cluster) {
 /** Shows the quoted commands in a text as code. @param {string} text */
 const prose = (text) =>
   text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
-
-/** Returns true if a demotion keeps the node out of ISRs. @param {MapNode | undefined} node */
-const isKeptOut = (node) => (node?.status?.kept_out_of_isr ?? 0) > 0;
 
 /** Shows the findings and any moves. @param {Cluster} cluster */
 export function findings(cluster) {
@@ -176,12 +169,13 @@ function linkState(a, b) {
   const lag = reports.reduce((sum, it) => sum + (it.lag_bytes ?? 0), 0);
   const seconds = Math.max(...reports.map((it) => it.lag_seconds ?? 0));
   if (seconds >= BEHIND_SECONDS) return { text: `${duration(seconds)} behind`, tone: "warn" };
-  if (isKeptOut(a) || isKeptOut(b)) return { text: "copying, outside the ISR", tone: "warn" };
+  const isKeptOut = a.status?.kept_out_of_isr || b.status?.kept_out_of_isr;
+  if (isKeptOut) return { text: "copying, outside the ISR", tone: "warn" };
   return { text: lag > 0 ? bytes(lag) : "in sync", tone: "good" };
 }
 
-/** @param {MapNode} node @param {MapNode[]} nodes */
-function nodeCard(node, nodes) {
+/** @param {MapNode} node */
+function nodeCard(node) {
   const { status, figures } = node;
   const [state, tone] = stateOf(node);
   const roles = [
@@ -204,23 +198,21 @@ function nodeCard(node, nodes) {
           ? "This node has sent no figures."
           : `These figures are ${duration(figures.age_seconds)} old.`,
       ),
-    figures
-      ? nodeFigures(figures, status, nodes)
-      : h("p.muted", {}, "This node has sent no figures."),
+    figures ? nodeFigures(figures, status) : h("p.muted", {}, "This node has sent no figures."),
   );
   const mayStop =
     status?.state === "up" && (status.may_stop ? badge("May stop") : badge("Do not stop", "warn"));
   return card(`Node ${node.id}`, body, mayStop, badge(state, tone));
 }
 
-/** @param {NodeRow} it @param {NodeStatus | undefined} status @param {MapNode[]} nodes */
-function nodeFigures(it, status, nodes) {
+/** @param {NodeRow} it @param {NodeStatus} [status] */
+function nodeFigures(it, status) {
   const facts = [
     ["In", byteRate(it.in_bytes_per_second)],
     ["Out", byteRate(it.out_bytes_per_second)],
     ["Flush time", latency(it.flush_mean_seconds)],
     ["Leader of", exact(status?.leads ?? it.leader_partitions)],
-    ["Replicas in sync", status ? `${exact(status.in_sync)} of ${exact(status.replicas)}` : "–"],
+    ["In sync", status ? `${exact(status.in_sync)} of ${exact(status.replicas)}` : "–"],
     ["Under-replicated", exact(it.under_replicated_partitions)],
     ["Connections", exact(it.connections)],
     ["Batches", bytes(it.disk_use?.batches_bytes)],
@@ -249,23 +241,15 @@ function nodeFigures(it, status, nodes) {
   const disks = it.disks.map(({ path, free_bytes: free, size_bytes: size }) =>
     gauge("Disk", size > 0 ? 1 - free / size : 0, `${bytes(free)} free`, `${path}, ${bytes(size)}`),
   );
-  const links = it.links.map((link) => {
-    const ends = nodes.filter(({ id }) => id === it.node || id === link.node);
-    const state = link.is_up ? muted(linkText(link, ends)) : badge("Link down", "bad");
-    return h("div.peer", {}, `To node ${link.node}`, state);
+  const links = it.links.map(({ node, is_up: isUp, lag_bytes: lag, lag_seconds: seconds }) => {
+    let text = lag ? `${bytes(lag)}, ${latency(seconds)} behind` : "caught up";
+    if ((seconds ?? 0) >= BEHIND_SECONDS) text = `${duration(seconds)} behind`;
+    return h("div.peer", {}, `To node ${node}`, isUp ? muted(text) : badge("Link down", "bad"));
   });
   const list = facts.map(([label, value]) =>
     h("div", { title: MEANINGS.get(label) }, h("dt", {}, label), h("dd", {}, value)),
   );
   return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, !it.is_silent && links)];
-}
-
-/** Describes a link that is up. @param {PeerLink} link @param {MapNode[]} ends */
-function linkText({ lag_bytes: lag, lag_seconds: seconds }, ends) {
-  if ((seconds ?? 0) >= BEHIND_SECONDS) return `${duration(seconds)} behind`;
-  const demoted = ends.find(isKeptOut);
-  if (demoted) return `node ${demoted.id} is demoted, and copies`;
-  return lag ? `${bytes(lag)}, ${latency(seconds)} behind` : "in sync";
 }
 
 /** Only a running broker describes its configs. @param {MapNode} node */
