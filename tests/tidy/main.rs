@@ -32,7 +32,8 @@ const MODULES: &[(&str, &str)] = &[
     ("base", ""),
     ("wire", "base"),
     ("access", "base"),
-    ("tls", "base"),
+    ("files", "base"),
+    ("tls", "base files"),
     ("runtime", "base"),
     ("glommio", "runtime"),
     ("framing", "base wire runtime"),
@@ -52,7 +53,7 @@ const MODULES: &[(&str, &str)] = &[
          admin tier",
     ),
     ("store", "runtime"),
-    ("client", "base wire access tls"),
+    ("client", "base wire access files tls"),
     ("mirror", "base wire access client"),
     ("load", "base wire client"),
     ("schema", "base"),
@@ -62,12 +63,12 @@ const MODULES: &[(&str, &str)] = &[
     ),
     (
         "server",
-        "base wire access tls runtime glommio journal log cluster admin shard client schema \
+        "base wire access files tls runtime glommio journal log cluster admin shard client schema \
          console store",
     ),
     (
         "cli",
-        "base wire access tls runtime journal log cluster groups admin shard server \
+        "base wire access files tls runtime journal log cluster groups admin shard server \
          mirror client load schema console store tier",
     ),
 ];

@@ -76,8 +76,8 @@ impl Readers {
     fn new(source: Protection, target: Protection, created: &BTreeSet<Grant>) -> Self {
         let mut copied = source.acls.clone();
         remove_uncopied(&mut copied, created);
-        let own = target.acls.keys().filter(|it| !created.contains(it));
-        let followed = own.cloned().chain(copied.into_keys()).collect();
+        let local = target.acls.keys().filter(|it| !created.contains(it));
+        let followed = local.cloned().chain(copied.into_keys()).collect();
         Self {
             source,
             target,
@@ -170,7 +170,7 @@ impl Rule {
     async fn of_authorizer(client: &Client<'_>, topology: &Topology) -> Result<Self, Failure> {
         let keys = [LOG_ONLY, ALLOW_EVERYONE];
         let values = match client.broker_configs(topology, &keys).await {
-            // The source's settings can only show that a topic is open, which is seldom needed.
+            // The source's settings can only show that a topic is open, which is rarely needed.
             Err(failure) if client.side == Side::Source && !failure.is_retriable() => {
                 return Ok(Self::Unknown);
             }
