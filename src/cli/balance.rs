@@ -108,7 +108,7 @@ impl Overview {
              '{}' on node {node} is {}: {}.",
             shown(&first.topic),
             first.state.name(),
-            shown(&first.detail)
+            first.detail
         )
     }
 }
@@ -281,7 +281,7 @@ fn to_text(overview: &Overview) -> String {
                 shown(&it.topic).to_string(),
                 node.to_string(),
                 it.state.name().to_owned(),
-                shown(&it.detail).to_string(),
+                it.detail.clone(),
             ]);
         }
         let _ = writeln!(text, "{table}\n");

@@ -204,7 +204,7 @@ impl Shard {
     }
 
     /// Returns the disk space of this shard's future and former replicas. No record is deleted to
-    /// make room for these, because a move keeps only one of its two sides.
+    /// free space for these, because a move keeps only one of its two sides.
     pub(crate) fn duplicate_bytes(&self) -> ByteCount {
         let (partitions, journal) = (&self.replicas.partitions, &self.replicas.journal);
         let mut streams = partitions.next_former_replicas(PARTITIONS_CHANGED_PER_TURN_MAX);

@@ -62,7 +62,7 @@ pub enum MoveError {
     Stopped,
     TooLarge,
     NoSpace,
-    /// The partitions would stay on another disk, which has no room for them below its mark.
+    /// The partitions would stay on another disk, on which they do not fit below the mark.
     AboveMark,
     TooSlow,
     Log(LogError),

@@ -65,7 +65,7 @@ impl Target {
         let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
         let result = match part {
             CopyPart::Size(bytes) => check_space(*bytes, &job.what, journal, config),
-            // With a mark, records would now be deleted to make room for the producers.
+            // With a mark, records would now be deleted to free space for the producers.
             CopyPart::Entries { .. }
                 if journal.bytes_to_mark().is_some() && journal.is_space_low() =>
             {

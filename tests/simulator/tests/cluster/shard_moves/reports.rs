@@ -131,17 +131,17 @@ fn a_move_may_exceed_the_mark_only_within_one_file_system() {
 
 #[test]
 fn a_failed_shard_is_named() {
-    let mut cluster = narrow_topic(464);
-    configure(&mut cluster, RATE_KEY, "2000");
-    configure(&mut cluster, SHARD_COUNT, "2");
-    until_reported(&mut cluster, Moving, RATE_KEY);
-
+    // A failure of shard 0 would stop the node.
+    let with_second_unused = |mut it| (unused_shard(&mut it) == ShardId(1)).then_some(it);
+    let mut clusters = (464..480).map(narrow_topic);
+    let mut cluster = clusters.find_map(with_second_unused).expect("a seed");
     let faults = DiskFaults {
-        flush_error: 1,
+        write_error: 1,
         ..DiskFaults::NONE
     };
     cluster.set_faults(0, 1, faults);
-    Clients::new(465).run_for(&mut cluster, Span::seconds(2));
+
+    configure(&mut cluster, SHARD_COUNT, "2");
 
     until_reported(&mut cluster, Waiting, "shard 1 has failed");
 }
