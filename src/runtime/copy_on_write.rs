@@ -15,7 +15,7 @@ const FIEMAP_EXTENT_SHARED: u32 = 0x2000;
 
 const EXTENTS_PER_CALL: usize = 128;
 
-/// `struct fiemap`, with room for its extents.
+/// `struct fiemap`, with capacity for its extents.
 #[repr(C)]
 struct ExtentMap {
     start: u64,
@@ -74,7 +74,7 @@ pub(crate) fn has_shared_blocks(file: &File) -> bool {
             reserved: 0,
             extents: [Extent::default(); EXTENTS_PER_CALL],
         };
-        // SAFETY: `map` has the kernel's layout, and room for `extent_count` extents.
+        // SAFETY: `map` has the kernel's layout, and capacity for `extent_count` extents.
         let result = unsafe { libc::ioctl(file.as_raw_fd(), FS_IOC_FIEMAP, &raw mut map) };
         let extents = &map.extents[..map.mapped_extents as usize];
         let Some(last) = extents.last().filter(|_| result == 0) else {
