@@ -11,6 +11,7 @@ pub mod access;
 pub mod client_library;
 pub mod client_row;
 pub mod context;
+pub mod fetch_history;
 pub mod producer_samples;
 pub mod request_memory;
 pub mod share_sessions;
@@ -22,7 +23,6 @@ mod steering;
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::api::fetch::followers::FetchHistory;
 use crate::config::address::Endpoint;
 use crate::timers::Token;
 use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT, UNSENT_BYTES_MAX};
@@ -32,6 +32,7 @@ use thalweg_runtime::ListenerId;
 
 use access::ConnectionAccess;
 use client_library::Library;
+use fetch_history::FetchHistory;
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;

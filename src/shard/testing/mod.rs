@@ -18,13 +18,13 @@ use thalweg_base::activity::Activity;
 use thalweg_base::{Now, ShardId, Ticks};
 use thalweg_journal::StreamId;
 
-pub use crate::api::fetch::followers::FOLLOWER_SERVES;
 pub use crate::api::fetch::redirects::LEADER_SERVES;
 pub use crate::clients::listeners::ListenState;
 pub use crate::clients::login::UNAUTHENTICATED_MAX;
 pub use crate::clients::migration::RoutingCounts;
 pub use crate::config::RACK_AWARE_SELECTOR;
 pub use crate::connection::client_library::Library;
+pub use crate::connection::fetch_history::FOLLOWER_SERVES;
 pub use crate::membership::EXIT_REMOVED;
 pub use crate::metadata::controller::Controller;
 pub use crate::shard_moves::ShardMoves;

@@ -9,13 +9,17 @@
 //! A follower outside the ISR serves nobody. See `Workaround::RedirectRepeatedFetch` for the
 //! clients that would not survive that.
 
+use crate::api::leader_hints::FETCH_HINTS_VERSION;
+use crate::connection::fetch_history::LastFetch;
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use crate::workarounds::Workaround;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::NodeId;
+use thalweg_cluster::Uuid;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
-use thalweg_wire::fetch_reply::FetchReply;
+use thalweg_wire::fetch_reply::{FetchReply, PartitionReply};
 use thalweg_wire::fetch_request::FetchBody;
 
 use super::racks::ClientRack;
@@ -23,9 +27,8 @@ use super::racks::ClientRack;
 /// The first version of Fetch that a follower serves.
 const FOLLOWERS_SINCE: i16 = 11;
 
-/// How long followers serve a connection whose rack has not chosen them. It covers the retries
-/// with which clients bridge a leader change.
-pub const FOLLOWER_SERVES: Span = Span::seconds(5);
+/// The `preferred_read_replica` that leaves a consumer where it is.
+const NO_REPLICA: i32 = -1;
 
 /// Which replicas on this node serve a fetch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,45 +54,6 @@ impl ReplicaChoice {
     }
 }
 
-/// What the last Fetch response of a connection has told its client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastFetch {
-    Served,
-    /// An error has said that a partition has another leader.
-    Refused,
-    /// The leaders were named in place of such errors.
-    Redirected,
-}
-
-/// What a connection's earlier fetches mean for its next one.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FetchHistory {
-    /// `None` until the connection's first fetch.
-    last: Option<LastFetch>,
-    /// When a follower first served the connection since its last refusal.
-    at_follower_since: Option<Ticks>,
-}
-
-impl FetchHistory {
-    /// Returns whether the connection is a consumer's, and has not been sent to the new leaders.
-    pub fn may_fetch_again(&self) -> bool {
-        self.last.is_some_and(|it| it != LastFetch::Redirected)
-    }
-
-    fn allows_followers(&self, now: Ticks) -> bool {
-        (self.at_follower_since).is_none_or(|since| now.since(since) < FOLLOWER_SERVES)
-    }
-
-    fn on_response(&mut self, result: LastFetch, has_follower: bool, now: Ticks) {
-        self.last = Some(result);
-        if result != LastFetch::Served {
-            self.at_follower_since = None;
-        } else if has_follower {
-            self.at_follower_since.get_or_insert(now);
-        }
-    }
-}
-
 impl Shard {
     /// Decides which replicas serve a fetch that has just arrived.
     pub(super) fn choose_replicas(
@@ -111,8 +75,7 @@ impl Shard {
         let Some(client) = connections.get_mut(context.connection) else {
             return only_leaders;
         };
-        let is_repeated =
-            *client.fetches.last.get_or_insert(LastFetch::Served) == LastFetch::Refused;
+        let is_repeated = client.fetches.on_request();
         let allows_followers =
             rack.is_local() || client.fetches.allows_followers(self.turn.now.ticks);
         ReplicaChoice {
@@ -150,30 +113,76 @@ impl Shard {
     }
 }
 
+impl BrokerView<'_> {
+    /// Completes the failed partitions of a response. Returns the preferred read replica of each
+    /// partition in order, and what the response tells the client.
+    #[cold]
+    fn preferred_replicas(
+        &self,
+        version: i16,
+        rack: &ClientRack,
+        choice: ReplicaChoice,
+        reply: &mut FetchReply,
+    ) -> (Vec<i32>, LastFetch) {
+        let (mut preferred, mut result) = (Vec::new(), LastFetch::Served);
+        for topic in &mut reply.topics {
+            let (name, id) = (topic.name.as_str(), Uuid::from_bytes(topic.id));
+            let mut replica_for = |partition: &mut PartitionReply| {
+                if partition.error == ErrorCode::None {
+                    return None;
+                }
+                let location = self.metadata.locate(name, id, partition.index)?;
+                if let ClientRack::Remote(rack) = rack
+                    && let Some(follower) = rack.complete_redirect(location, partition)
+                {
+                    return Some(follower);
+                }
+                let leader = self.cluster_metadata()?.set(location.set?)?.leader;
+                if leader == Some(self.config.node) || choice.is_inspection || choice.has_copy {
+                    return None;
+                }
+                let error = partition.error;
+                partition.error = follower_error(error, version, rack)?;
+                if choice.redirects_to_leader && leader.is_some() {
+                    (partition.error, result) = (ErrorCode::None, LastFetch::Redirected);
+                    return leader;
+                }
+                result = LastFetch::Refused;
+                // franz-go stays with a preferred replica after any retriable error, unless another
+                // is named. A stale epoch needs a metadata refresh or a leader hint instead.
+                leader.filter(|_| rack.is_local() && error != ErrorCode::FencedLeaderEpoch)
+            };
+            let replicas = topic.partitions.iter_mut().map(&mut replica_for);
+            preferred.extend(replicas.map(|it| it.map_or(NO_REPLICA, NodeId::broker_id)));
+        }
+        (preferred, result)
+    }
+}
+
+/// Returns the error with which a node that does not lead a partition sends a consumer away, or
+/// `None` if the leader would answer `error` too.
+fn follower_error(error: ErrorCode, version: i16, rack: &ClientRack) -> Option<ErrorCode> {
+    // franz-go follows a leader hint (KIP-951) only after NOT_LEADER_OR_FOLLOWER, and Java stays
+    // with its preferred replica after UNKNOWN_LEADER_EPOCH.
+    let keeps_epoch_errors = version < FETCH_HINTS_VERSION && !rack.is_local();
+    match error {
+        // It comes with the leader as the preferred replica.
+        ErrorCode::OffsetNotAvailable if rack.is_local() => Some(error),
+        ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch if keeps_epoch_errors => {
+            Some(error)
+        }
+        ErrorCode::FencedLeaderEpoch
+        | ErrorCode::UnknownLeaderEpoch
+        | ErrorCode::NotLeaderOrFollower
+        | ErrorCode::OffsetNotAvailable
+        | ErrorCode::OffsetOutOfRange
+        | ErrorCode::CorruptMessage
+        | ErrorCode::KafkaStorageError => Some(ErrorCode::NotLeaderOrFollower),
+        _ => None,
+    }
+}
+
 fn has_leader_epochs(request: &FetchBody) -> bool {
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.any(|it| it.current_leader_epoch >= 0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn followers_serve_a_connection_again_only_after_a_refusal() {
-        let at = |seconds| Ticks(0) + Span::seconds(seconds);
-        let mut history = FetchHistory::default();
-        history.on_response(LastFetch::Served, false, at(0));
-        assert!(history.allows_followers(at(60)), "it has read from leaders");
-
-        history.on_response(LastFetch::Served, true, at(60));
-        history.on_response(LastFetch::Served, true, at(64));
-        assert!(history.allows_followers(at(64)));
-        // The partitions of a session may be idle, and are then not refused yet.
-        history.on_response(LastFetch::Served, false, at(65));
-        assert!(!history.allows_followers(at(65)));
-
-        history.on_response(LastFetch::Refused, false, at(66));
-        assert!(history.allows_followers(at(66)));
-    }
 }

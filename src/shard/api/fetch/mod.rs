@@ -10,7 +10,6 @@
 //! its request, and `Changed` triggers another read of only the partitions that it names. For
 //! a tailing consumer it also carries their new batches (`tails`).
 
-pub mod followers;
 pub mod kept;
 pub mod redirects;
 pub mod sessions;
@@ -18,6 +17,7 @@ pub mod slices;
 pub mod tails;
 
 mod call;
+mod followers;
 mod incremental;
 mod memory;
 mod owners;

@@ -7,24 +7,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::followers::{LastFetch, ReplicaChoice};
 use crate::api::calls::Call;
-use crate::api::leader_hints::FETCH_HINTS_VERSION;
 use crate::machine::Shard;
 use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
-use thalweg_cluster::{PartitionLocation, SetId, Uuid};
+use thalweg_cluster::{PartitionLocation, SetId};
 use thalweg_journal::StreamId;
 use thalweg_log::{LogError, ReadPlan};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::fetch_reply::{FetchReply, PartitionReply};
+use thalweg_wire::fetch_reply::PartitionReply;
 use thalweg_wire::fetch_request::FetchBody;
-
-/// The `preferred_read_replica` that leaves a consumer where it is.
-const NO_REPLICA: i32 = -1;
 
 /// The rack of a fetch's consumer, compared with this node's.
 #[derive(Debug, Default)]
@@ -129,50 +124,6 @@ impl Shard {
 }
 
 impl BrokerView<'_> {
-    /// Completes the failed partitions of a response. Returns the preferred read replica of each
-    /// partition in order, and what the response tells the client.
-    #[cold]
-    pub(super) fn preferred_replicas(
-        &self,
-        version: i16,
-        rack: &ClientRack,
-        choice: ReplicaChoice,
-        reply: &mut FetchReply,
-    ) -> (Vec<i32>, LastFetch) {
-        let (mut preferred, mut result) = (Vec::new(), LastFetch::Served);
-        for topic in &mut reply.topics {
-            let (name, id) = (topic.name.as_str(), Uuid::from_bytes(topic.id));
-            let mut replica_for = |partition: &mut PartitionReply| {
-                if partition.error == ErrorCode::None {
-                    return None;
-                }
-                let location = self.metadata.locate(name, id, partition.index)?;
-                if let ClientRack::Remote(rack) = rack
-                    && let Some(follower) = rack.complete_redirect(location, partition)
-                {
-                    return Some(follower);
-                }
-                let leader = self.cluster_metadata()?.set(location.set?)?.leader;
-                if leader == Some(self.config.node) || choice.is_inspection || choice.has_copy {
-                    return None;
-                }
-                let error = partition.error;
-                partition.error = follower_error(error, version, rack)?;
-                if choice.redirects_to_leader && leader.is_some() {
-                    (partition.error, result) = (ErrorCode::None, LastFetch::Redirected);
-                    return leader;
-                }
-                result = LastFetch::Refused;
-                // franz-go stays with a preferred replica after any retriable error, unless another
-                // is named. A stale epoch needs a metadata refresh or a leader hint instead.
-                leader.filter(|_| rack.is_local() && error != ErrorCode::FencedLeaderEpoch)
-            };
-            let replicas = topic.partitions.iter_mut().map(&mut replica_for);
-            preferred.extend(replicas.map(|it| it.map_or(NO_REPLICA, NodeId::broker_id)));
-        }
-        (preferred, result)
-    }
-
     /// Returns a follower in `rack` that can serve a partition which this node leads. If there are
     /// several, the partitions are spread over them.
     fn follower_in(
@@ -204,32 +155,9 @@ impl BrokerView<'_> {
     }
 }
 
-/// Returns the error with which a node that does not lead a partition sends a consumer away, or
-/// `None` if the leader would answer `error` too.
-fn follower_error(error: ErrorCode, version: i16, rack: &ClientRack) -> Option<ErrorCode> {
-    // franz-go follows a leader hint (KIP-951) only after NOT_LEADER_OR_FOLLOWER, and Java stays
-    // with its preferred replica after UNKNOWN_LEADER_EPOCH.
-    let keeps_epoch_errors = version < FETCH_HINTS_VERSION && !rack.is_local();
-    match error {
-        // It comes with the leader as the preferred replica.
-        ErrorCode::OffsetNotAvailable if rack.is_local() => Some(error),
-        ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch if keeps_epoch_errors => {
-            Some(error)
-        }
-        ErrorCode::FencedLeaderEpoch
-        | ErrorCode::UnknownLeaderEpoch
-        | ErrorCode::NotLeaderOrFollower
-        | ErrorCode::OffsetNotAvailable
-        | ErrorCode::OffsetOutOfRange
-        | ErrorCode::CorruptMessage
-        | ErrorCode::KafkaStorageError => Some(ErrorCode::NotLeaderOrFollower),
-        _ => None,
-    }
-}
-
 impl RemoteRack {
     /// Gives a redirected partition its offsets in place of the error, and returns its follower.
-    fn complete_redirect(
+    pub(super) fn complete_redirect(
         &self,
         location: PartitionLocation,
         partition: &mut PartitionReply,
