@@ -34,9 +34,9 @@ pub struct BrokerConfig {
     pub is_cluster_id_fixed: bool,
     /// The topic keys whose defaults are not configured, and keep records until they are.
     pub remembered_defaults: BTreeSet<String>,
-    /// The defaults that kept records at the last start of release 0.6.0, which stored them in the
-    /// data directory. They count until the metadata has this broker's `Safeguards`.
-    pub last_defaults: BTreeMap<String, String>,
+    /// The safeguards of the last start, from the data directory. They count only until the metadata
+    /// has this broker's `Safeguards`, which a controller of release 0.6.0 cannot store.
+    pub last_safeguards: BTreeMap<String, String>,
 }
 
 /// The reason a config value is rejected.

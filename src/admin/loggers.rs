@@ -119,6 +119,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.partitions.damage",
     "thalweg.shard.partitions.produce",
     "thalweg.shard.quorum",
+    "thalweg.shard.safeguards",
     "thalweg.shard.shard_moves",
     "thalweg.shard.shard_moves.scheduler",
     "thalweg.shard.shard_moves.switch_count",

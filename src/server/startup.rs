@@ -224,6 +224,14 @@ impl Startup<'_> {
     ) -> Result<u8, Failure> {
         let (homes, stats) = (self.homes(), self.stats.clone());
         let (shards, store) = (self.shard_configs(), self.start_store()?);
+        if self.cluster.is_some() {
+            let (path, file) = (&self.data_dir.path, omitted_defaults::LAST_FILE);
+            if let Some(error) =
+                omitted_defaults::store(path, file, &shards[0].safeguards_to_store())
+            {
+                thalweg_base::warn!("{error}");
+            }
+        }
         let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
         let memory = self.memory;
         memory.limit_buffers();

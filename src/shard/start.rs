@@ -509,6 +509,10 @@ impl Shard {
         if let Some(controller) = &mut self.controller {
             controller.publish(version, &changes, &mut self.turn.outbox);
         }
+        // The new controller, or the one that has just registered, may be the first to take them.
+        if self.cluster.is_some() && self.lifecycle.has_started && !changes.is_empty() {
+            self.note_safeguards();
+        }
     }
 
     /// Installs a quorum snapshot on all shards, after this node fell too far behind for

@@ -23,16 +23,18 @@ def check_refused(cluster, *options):
                "--console", "off", "--peer-secret-file", secret, *map(str, options)]
     ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
     assert ended.returncode == EXIT_REFUSED, ended.stderr
-    assert "--override sasl.enabled.mechanisms=" in ended.stderr, ended.stderr
+    for key in "sasl.enabled.mechanisms", "authorizer.class.name":
+        assert f"--override {key}=" in ended.stderr, ended.stderr
 
 
-def check_starts_without_the_file(cluster, node):
+def check_start_without_the_file(cluster, node, is_empty):
     cluster.end([node], signal.SIGTERM)
-    options = ["--node-id", node, "--peers", cluster.peers, "--data-dir", cluster.data(node)]
-    check_refused(cluster, *options)
-    shutil.rmtree(cluster.data(node))
-    check_refused(cluster, *options)
-    shutil.rmtree(cluster.data(node))
+    if is_empty:
+        shutil.rmtree(cluster.data(node))
+    check_refused(cluster, "--node-id", node, "--peers", cluster.peers,
+                  "--data-dir", cluster.data(node))
+    if is_empty:
+        shutil.rmtree(cluster.data(node))
     cluster.start(node)
     cluster.await_healthy()
 
@@ -48,8 +50,13 @@ def main(thalweg, folder, released):
         with load(secure, numbers, acknowledged) as await_progress:
             await_progress()
             cluster.thalweg = thalweg
-            cluster.roll("require", await_progress)
-            check_starts_without_the_file(cluster, 2)
+            for node in cluster.nodes:
+                cluster.end([node], signal.SIGTERM)
+                await_progress()
+                cluster.start(node)
+                cluster.await_healthy()
+                check_start_without_the_file(cluster, node, is_empty=False)
+            check_start_without_the_file(cluster, 2, is_empty=True)
             await_progress()
         assert sorted(read(secure, len(acknowledged))) == sorted(acknowledged)
         cluster.verify()

@@ -62,7 +62,7 @@ const LAYERED: &[Layered] = &[
         module: "shard",
         facade: (
             "Shard",
-            "api changes health metrics shard_moves testing workarounds",
+            "api changes health metrics safeguards shard_moves testing workarounds",
         ),
         shared: "reservation timers",
         submodules: &[
@@ -88,6 +88,7 @@ const LAYERED: &[Layered] = &[
                 "config coordinator partitions message turn",
             ),
             ("shard_moves", "config message turn partitions machine stop"),
+            ("safeguards", "config metadata api machine"),
             ("health", "message turn peer_protocol machine"),
             (
                 "metrics",

@@ -148,6 +148,8 @@ impl DataDir {
         }
         fs::remove_file(self.path.join("manifest.toml"))?;
         fs::remove_file(self.path.join("lock"))?;
+        // Most directories do not have this file.
+        let _ = fs::remove_file(self.path.join(omitted_defaults::LAST_FILE));
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             // Left over from an interrupted disk probe (`runtime::probe`).

@@ -19,8 +19,8 @@ use crate::config_file;
 
 /// The defaults that release 0.3.0 has remembered, by topic key. No entry is ever added.
 const REMEMBERED_FILE: &str = "cleanup-defaults.json";
-/// The file of `BrokerConfig::last_defaults`, which is only read.
-const LAST_FILE: &str = "last-defaults.json";
+/// The file of `BrokerConfig::last_safeguards`. Release 0.6.0 keeps its retention there.
+pub const LAST_FILE: &str = "last-defaults.json";
 
 /// Adds the remembered and the `bitnami` defaults that `broker` omits. Returns notes for the start.
 pub fn restore(
@@ -60,7 +60,7 @@ pub fn restore(
             key.broker_name
         ));
     }
-    broker.last_defaults = read(&directory.join(LAST_FILE)).unwrap_or_default();
+    broker.last_safeguards = read(&directory.join(LAST_FILE)).unwrap_or_default();
     notes.extend(store(directory, REMEMBERED_FILE, &remembered));
     Ok(notes)
 }
@@ -82,7 +82,7 @@ fn read(path: &Path) -> Result<Overrides, String> {
 }
 
 /// Updates a file. Returns an error as a note, because a full disk must not prevent the start.
-fn store(directory: &Path, file: &str, defaults: &Overrides) -> Option<String> {
+pub fn store(directory: &Path, file: &str, defaults: &Overrides) -> Option<String> {
     if read(&directory.join(file)).as_ref() == Ok(defaults) {
         return None;
     }

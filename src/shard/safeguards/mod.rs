@@ -1,5 +1,9 @@
 //! An absent key never opens or deletes: refuses a start that omits what protects or keeps data.
 //!
+//! Knows: the broker's static configuration, and the safeguards in the metadata.
+//! Must not know: clients, requests, partitions.
+//! May use: `config`, `metadata`, `api`, `machine`.
+//!
 //! Each broker notes its safeguards in the metadata: logins, TLS, the authorizer, and every
 //! retention above its default. A later start must have each of them, or set its key to give it up.
 //! A new broker must have those of the others. For example, a broker with ACLs that is started with
@@ -14,12 +18,14 @@
 mod rules;
 
 use crate::api::calls::Proposer;
+use crate::config::ShardConfig;
 use crate::machine::{Exiting, Shard};
 use crate::metadata::controller::Controller;
 use rules::{Start, broker_name, offsets_retention_of_others};
 use thalweg_base::is_planted;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::{Command, Metadata, MetadataVersion, QuorumLog, Safeguards};
+use thalweg_log::Overrides;
 
 /// The state of shard 0.
 #[derive(Debug, Default)]
@@ -30,17 +36,28 @@ pub struct SafeguardState {
     pub is_noting: bool,
 }
 
+impl ShardConfig {
+    fn start(&self) -> Start<'_> {
+        let listeners = self.addresses.listeners.iter();
+        Start {
+            node: self.node,
+            broker: &self.broker,
+            security: &self.security,
+            listeners: listeners.map(|it| it.name.as_str()).collect(),
+            has_peer_port: self.cluster.is_some(),
+        }
+    }
+
+    /// Returns `BrokerConfig::last_safeguards` for the next start.
+    pub fn safeguards_to_store(&self) -> Overrides {
+        self.start().values_with_former()
+    }
+}
+
 impl Shard {
     /// Returns `None` for a separate controller, which serves no client and has no records.
     fn start_to_check(&self) -> Option<Start<'_>> {
-        let listeners = self.config.addresses.listeners.iter();
-        (self.view().role() != Role::Controller).then(|| Start {
-            node: self.config.node,
-            broker: &self.config.broker,
-            security: &self.config.security,
-            listeners: listeners.map(|it| it.name.as_str()).collect(),
-            has_peer_port: self.cluster.is_some(),
-        })
+        (self.view().role() != Role::Controller).then(|| self.config.start())
     }
 
     /// Returns the metadata of the quorum, which a node has before it has registered.

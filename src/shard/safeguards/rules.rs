@@ -1,6 +1,7 @@
 //! The keys that protect or keep data, and when a start without one is refused.
 
 use thalweg_admin::disk_table::{DISK_MIN_MS, DISK_PERCENT};
+use thalweg_admin::listeners::MAP;
 use thalweg_admin::security_keys::scoped_name;
 use thalweg_admin::{BrokerConfig, BrokerKey, InForce, SecurityProtocol};
 use thalweg_base::NodeId;
@@ -25,7 +26,7 @@ struct Safeguard {
     /// The value with which the operator gives the safeguard up.
     waiver: &'static str,
     /// What would happen without the key.
-    harm: &'static str,
+    consequence: &'static str,
 }
 
 /// What a safeguard's remembered value is, and which brokers must have it.
@@ -33,7 +34,7 @@ struct Safeguard {
 enum Kind {
     Authorizer,
     PeerSecret,
-    /// A listener has logins, or TLS. The value lists the listeners that have not.
+    /// A listener has logins, or TLS. The value lists all, as in `INSIDE=off,OUTSIDE=on`.
     Logins,
     Tls,
     /// A key of listeners with TLS. The value lists the listeners that set it.
@@ -57,79 +58,79 @@ const SAFEGUARDS: &[Safeguard] = &[
         key: "authorizer.class.name",
         kind: Kind::Authorizer,
         waiver: "",
-        harm: "no ACL would apply",
+        consequence: "no ACL would apply",
     },
     Safeguard {
         key: LOGINS,
         kind: Kind::Logins,
         waiver: "",
-        harm: "no listener would require a login",
+        consequence: "clients would need no login",
     },
     Safeguard {
         key: TLS,
         kind: Kind::Tls,
         waiver: "",
-        harm: "no listener would have TLS",
+        consequence: "clients would connect without TLS",
     },
     Safeguard {
         key: CLIENT_AUTH,
         kind: Kind::OfTlsListeners,
         waiver: "none",
-        harm: "a listener would admit clients without a certificate",
+        consequence: "a listener would admit clients without a certificate",
     },
     Safeguard {
         key: "ssl.principal.mapping.rules",
         kind: Kind::OfTlsListeners,
         waiver: "DEFAULT",
-        harm: "the ACLs that deny a certificate's user would no longer match",
+        consequence: "the ACLs that deny a certificate's user would no longer match",
     },
     Safeguard {
         key: "peer.secret.file",
         kind: Kind::PeerSecret,
         waiver: "",
-        harm: "any process that reaches the peer port could act as a node",
+        consequence: "any process that reaches the peer port could act as a node",
     },
     Safeguard {
         key: "delete.topic.enable",
         kind: Kind::OfCluster,
         waiver: "true",
-        harm: "topics could be deleted",
+        consequence: "topics could be deleted",
     },
     Safeguard {
         key: "console.read.only",
         kind: Kind::OfBroker,
         waiver: "false",
-        harm: "the console could change and delete topics",
+        consequence: "the console could change and delete topics",
     },
     Safeguard {
         key: "log.message.timestamp.type",
         kind: Kind::OfBroker,
         waiver: "CreateTime",
-        harm: "records would expire by their producers' timestamps",
+        consequence: "records would expire by their producers' timestamps",
     },
     Safeguard {
         key: OFFSETS_RETENTION,
         kind: Kind::Retention(Some(OFFSETS_TOPIC)),
         waiver: OFFSETS_RETENTION_DEFAULT,
-        harm: "the offsets of empty groups would expire sooner",
+        consequence: "the offsets of empty groups would expire sooner",
     },
     Safeguard {
         key: "transactional.id.expiration.ms",
         kind: Kind::Retention(Some(TRANSACTIONS_TOPIC)),
         waiver: "604800000",
-        harm: "idle transactional ids would expire sooner",
+        consequence: "idle transactional ids would expire sooner",
     },
     Safeguard {
         key: "producer.id.expiration.ms",
         kind: Kind::Retention(None),
         waiver: "86400000",
-        harm: "the retries of idle producers would be forgotten sooner",
+        consequence: "the retries of idle producers would be forgotten sooner",
     },
     Safeguard {
         key: DISK_MIN_MS,
         kind: Kind::Retention(None),
         waiver: "600000",
-        harm: "log.retention.disk.percent would delete younger records",
+        consequence: "log.retention.disk.percent would delete younger records",
     },
 ];
 
@@ -147,7 +148,9 @@ pub struct Start<'a> {
 struct Missing {
     key: &'static str,
     waiver: &'static str,
-    harm: String,
+    consequence: String,
+    /// The remembered value, if setting the key to it restores the safeguard.
+    former: Option<String>,
 }
 
 impl Start<'_> {
@@ -161,6 +164,18 @@ impl Start<'_> {
         values
     }
 
+    /// Returns the safeguards that the data directory keeps for `BrokerConfig::last_safeguards`.
+    /// The start may still be refused, so a former one goes only if its key is set now.
+    pub fn values_with_former(&self) -> Overrides {
+        let (mut all, of_topics) = (self.broker.last_safeguards.clone(), self.topic_defaults());
+        all.retain(|key, _| match key.as_str() {
+            LOGINS | TLS => self.broker.security.get(key) != Some(""),
+            key => !self.broker.has(key) && !of_topics.contains_key(key),
+        });
+        all.extend(self.values());
+        all
+    }
+
     /// Returns whether this broker has never served clients in this cluster.
     pub fn is_new(&self, metadata: &Metadata) -> bool {
         let noted = metadata.safeguards().get(&self.node);
@@ -172,8 +187,8 @@ impl Start<'_> {
         if let Some(Safeguards { values, .. }) = metadata.safeguards().get(&self.node) {
             return values.clone();
         }
-        let mut former = self.broker.last_defaults.clone();
-        former.extend(self.shown_by_listeners(metadata, self.node));
+        let mut former = self.shown_by_listeners(metadata, self.node);
+        former.extend(self.broker.last_safeguards.clone());
         former
     }
 
@@ -195,9 +210,9 @@ impl Start<'_> {
             None => self.shown_by_listeners(metadata, node),
         }));
         for it in SAFEGUARDS {
-            let own = former.get(it.key);
+            let of_this = former.get(it.key);
             let mut of_others = others.iter().filter_map(|other| other.get(it.key));
-            let lost = (own.filter(|value| self.omits(it, value, metadata))).or_else(|| {
+            let lost = (of_this.filter(|value| self.omits(it, value, metadata))).or_else(|| {
                 of_others
                     .find(|value| self.must_match(it, value) && self.omits(it, value, metadata))
             });
@@ -205,7 +220,7 @@ impl Start<'_> {
         }
         match missing.is_empty() {
             true => Ok(()),
-            false => Err(refusal(&missing)),
+            false => Err(refusal(&missing, is_new.then_some(self.node))),
         }
     }
 
@@ -222,8 +237,8 @@ impl Start<'_> {
                 let is_used = self.has_peer_port && self.broker.peer_secret_file().is_some();
                 is_used.then(String::new)
             }
-            Kind::Logins => names_without(&self.listeners, |name| self.has_login(name)),
-            Kind::Tls => names_without(&self.listeners, |name| self.has_tls(name)),
+            Kind::Logins => listener_states(&self.listeners, |name| self.has_login(name)),
+            Kind::Tls => listener_states(&self.listeners, |name| self.has_tls(name)),
             Kind::OfTlsListeners => {
                 let is_set = |name: &&str| {
                     let value = self.of_tls_listener(name, it.key);
@@ -249,7 +264,14 @@ impl Start<'_> {
         let is_absent = in_force.set(it.key).next().is_none();
         // A file may have `sasl.enabled.mechanisms` and still lack `listeners`, so only the empty
         // value shows that the operator wants no logins.
-        let is_dropped = self.value(it).is_none() && self.broker.security.get(it.key) != Some("");
+        let is_waived = self.broker.security.get(it.key) == Some("");
+        // Without its protocol map, a listener gets the protocol that it is named after.
+        let is_unmapped = |name: &&str| {
+            let is_open = (self.value(it)).is_some_and(|now| has_state(&now, name, "off"));
+            is_open && has_state(former, name, "on") && !self.broker.has(MAP)
+        };
+        let is_dropped =
+            !is_waived && (self.value(it).is_none() || self.listeners.iter().any(is_unmapped));
         let mut listeners = self.listeners.iter();
         match it.kind {
             Kind::Authorizer => is_absent && self.value(it).is_none(),
@@ -277,7 +299,7 @@ impl Start<'_> {
             // Listeners may differ: one with only PLAINTEXT opens nothing beside a broker that has
             // PLAINTEXT and SASL_SSL.
             Kind::Logins | Kind::Tls => {
-                let is_open_there = |name: &&str| value.split(',').any(|open| open == *name);
+                let is_open_there = |name: &&str| has_state(value, name, "off");
                 !self.listeners.iter().all(is_open_there)
             }
             // Without the secret, a node gets no link to those that require it.
@@ -307,7 +329,8 @@ impl Start<'_> {
             Some(Missing {
                 key: key.broker_name,
                 waiver: key.default,
-                harm: format!("records of {topics} would be deleted (it was '{value}')"),
+                consequence: format!("records of {topics} would be deleted"),
+                former: Some(value.clone()),
             })
         });
         missing.collect()
@@ -320,10 +343,10 @@ impl Start<'_> {
         let names = Vec::from_iter(registered.flat_map(|it| &it.listeners).map(|it| &*it.name));
         // A protocol map can give such a name another protocol, so an unchanged name shows nothing.
         let protocol = |name| SecurityProtocol::of_name(name).filter(|_| !self.has_listener(name));
-        let logins = names_without(&names, |name| {
+        let logins = listener_states(&names, |name| {
             protocol(name).is_some_and(|it| it.has_sasl())
         });
-        let tls = names_without(&names, |name| protocol(name).is_some_and(|it| it.has_tls()));
+        let tls = listener_states(&names, |name| protocol(name).is_some_and(|it| it.has_tls()));
         let shown = [(LOGINS, logins), (TLS, tls)].into_iter();
         Overrides::from_iter(shown.filter_map(|(key, value)| Some((key.to_owned(), value?))))
     }
@@ -353,35 +376,57 @@ impl Start<'_> {
     }
 }
 
-/// Lists the listeners that are not protected, or returns `None` if none is.
-fn names_without<'a>(all: &[&'a str], is_protected: impl Fn(&'a str) -> bool) -> Option<String> {
-    let open = Vec::from_iter(all.iter().copied().filter(|name| !is_protected(name)));
-    (open.len() < all.len()).then(|| open.join(","))
+/// Lists whether each listener is protected, or returns `None` if none is.
+fn listener_states<'a>(all: &[&'a str], is_protected: impl Fn(&'a str) -> bool) -> Option<String> {
+    let state = |name| if is_protected(name) { "on" } else { "off" };
+    let states = Vec::from_iter(all.iter().map(|name| format!("{name}={}", state(name))));
+    (all.iter().any(|name| is_protected(name))).then(|| states.join(","))
+}
+
+/// Returns whether a result of `listener_states` has this listener in this state.
+fn has_state(states: &str, listener: &str, state: &str) -> bool {
+    (states.split(',')).any(|it| it.split_once('=') == Some((listener, state)))
 }
 
 impl Safeguard {
     fn missing(&self, former: &str) -> Missing {
-        let harm = match self.kind {
-            Kind::Retention(_) => format!("{} (it was '{former}')", self.harm),
-            _ => self.harm.to_owned(),
-        };
-        let (key, waiver) = (self.key, self.waiver);
-        Missing { key, waiver, harm }
+        let is_value = matches!(
+            self.kind,
+            Kind::OfCluster | Kind::OfBroker | Kind::Retention(_)
+        );
+        Missing {
+            key: self.key,
+            waiver: self.waiver,
+            consequence: self.consequence.to_owned(),
+            former: is_value.then(|| former.to_owned()),
+        }
     }
 }
 
-fn refusal(missing: &[Missing]) -> String {
-    let harms = missing.iter().map(|it| match it.key {
+/// Returns the message for the operator. Its advice for a lost file must keep everything, so the
+/// waivers come apart, and last.
+fn refusal(missing: &[Missing], new_broker: Option<NodeId>) -> String {
+    let consequences = missing.iter().map(|it| match it.key {
         // These stand for several keys each.
-        LOGINS | TLS => it.harm.clone(),
-        key => format!("without {key}, {}", it.harm),
+        LOGINS | TLS => it.consequence.clone(),
+        key => format!("without {key}, {}", it.consequence),
+    });
+    let mut remedies = Vec::new();
+    if missing.iter().any(|it| it.former.is_none()) {
+        remedies.push("write new files with `thalweg secure init`".to_owned());
+    }
+    let values = (missing.iter()).filter_map(|it| Some((it.key, it.former.as_ref()?)));
+    remedies.extend(values.map(|(key, value)| format!("set {key}={value}")));
+    let removal = new_broker.map_or_else(String::new, |NodeId(node)| {
+        format!(" If this node should not join, run `thalweg cluster remove-node {node}`.")
     });
     let waivers = (missing.iter()).map(|it| format!("--override {}={}", it.key, it.waiver));
     format!(
         "the start is refused, because this configuration lacks what protects or keeps the \
          cluster's data: {}. Start with the cluster's configuration file or variables. If they are \
-         lost, or to give this up on purpose, start once with {}",
-        Vec::from_iter(harms).join("; "),
+         lost, {}.{removal} Only to accept these consequences, start once with {}",
+        Vec::from_iter(consequences).join("; "),
+        remedies.join(", and "),
         Vec::from_iter(waivers).join(" ")
     )
 }

@@ -93,7 +93,7 @@ fn check(former: &str, later: &str, of_restart: &str, of_new_broker: &str) {
 }
 
 #[test]
-fn a_start_without_its_file_is_told_every_key_that_opens_the_cluster() {
+fn the_refusal_of_a_start_without_its_file_names_every_key_that_opens_the_cluster() {
     let file = format!("listeners=SASL_SSL://:1 {AUTHORIZER} peer.secret.file=/a");
     let open = "authorizer.class.name= sasl.enabled.mechanisms= ssl.certificate.location=";
 
@@ -195,4 +195,33 @@ fn the_listeners_of_the_last_release_show_its_logins() {
         let unchanged = format!("listeners=SASL_PLAINTEXT://:1 {mapped}");
         assert_eq!(waivers(&metadata, node, &unchanged), "");
     }
+}
+
+#[test]
+fn a_listener_keeps_its_login_although_another_has_one() {
+    let listeners = "listeners=SASL_PLAINTEXT://:1,PLAINTEXT://:2";
+    let map = "listener.security.protocol.map=PLAINTEXT";
+    let (file, waiver) = (
+        format!("{listeners} {map}:SASL_PLAINTEXT"),
+        "sasl.enabled.mechanisms=",
+    );
+
+    check(&file, listeners, waiver, waiver);
+    check(&file, &format!("{listeners} {map}:PLAINTEXT"), "", "");
+    check("listeners=SASL_PLAINTEXT://:1", listeners, "", "");
+}
+
+#[test]
+fn the_advice_for_a_lost_file_keeps_the_records_and_the_logins() {
+    let mut metadata = cluster();
+    let file = "log.retention.hours=-1 offsets.retention.minutes=99999 listeners=SASL_SSL://:1";
+    let (values, is_new) = (start(FIRST, file, |it| it.values()), false);
+    let noted = Command::NoteSafeguards(FIRST, Safeguards { values, is_new });
+    metadata.apply(&noted).expect("it is valid");
+
+    let refusal = start(FIRST, "", |it| it.check(&metadata, is_new)).expect_err("it is refused");
+
+    let advice = "If they are lost, write new files with `thalweg secure init`, and set \
+        log.retention.ms=-1, and set offsets.retention.minutes=99999. Only to accept";
+    assert!(refusal.contains(advice), "{refusal}");
 }
