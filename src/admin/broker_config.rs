@@ -34,8 +34,8 @@ pub struct BrokerConfig {
     pub is_cluster_id_fixed: bool,
     /// The topic keys whose defaults are not configured, and keep records until they are.
     pub remembered_defaults: BTreeSet<String>,
-    /// The safeguards of the last start, from the data directory. They count only until the metadata
-    /// has this broker's `Safeguards`, which a controller of release 0.6.0 cannot store.
+    /// The safeguards of the last start, from the data directory. They count only until the
+    /// metadata has this broker's `Safeguards`, which a controller of 0.6.0 cannot store.
     pub last_safeguards: BTreeMap<String, String>,
 }
 

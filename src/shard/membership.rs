@@ -20,12 +20,15 @@ use thalweg_wire::awaited::Awaited;
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
 use super::health::slow_nodes::log_condition;
-use super::machine::Shard;
+use super::machine::{Exiting, Shard};
+use super::message::Message;
 use super::metadata::controller::Controller;
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
+/// The same code for a refused start.
+const EXIT_CONFIG: u8 = EXIT_REMOVED;
 
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
@@ -210,6 +213,14 @@ impl Shard {
             );
             self.refuse_start();
         }
+    }
+
+    /// Ends a process that must not start as it is configured.
+    pub(crate) fn refuse_start(&mut self) -> Exiting {
+        self.lifecycle.exit_code = Some(EXIT_CONFIG);
+        // No shard has served a client yet, so none needs to wait for this one.
+        self.turn.broadcast(|| Message::Drained);
+        Exiting
     }
 
     /// Returns whether the quorum has removed this node. Runs on shard 0.

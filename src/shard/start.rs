@@ -23,9 +23,6 @@ use super::message::{Message, Outcome};
 use super::stop::EXIT_STORAGE;
 use super::timers::Token;
 
-/// The exit code of a refused start (EX_CONFIG of sysexits.h).
-const EXIT_CONFIG: u8 = 78;
-
 /// How long a node of a new cluster waits for the others to register before it serves clients.
 const REGISTRATION_WAIT: Span = Span::seconds(5);
 
@@ -360,14 +357,6 @@ impl Shard {
     /// Returns true if no other node has registered, whether or not this one has a peer port.
     pub(crate) fn is_single(&self) -> bool {
         self.cluster.is_none() || (self.metadata.image()).is_some_and(|it| it.nodes().len() == 1)
-    }
-
-    /// Ends a process that must not start as it is configured.
-    pub(crate) fn refuse_start(&mut self) -> Exiting {
-        self.lifecycle.exit_code = Some(EXIT_CONFIG);
-        // No shard has served a client yet, so none needs to wait for this one.
-        self.turn.broadcast(|| Message::Drained);
-        Exiting
     }
 
     /// Ends this shard without a further write. The driver then stops the others.
