@@ -181,7 +181,8 @@ impl Shard {
         ));
         let copies = self.replicas.partitions.set_aside_count() as u64;
         out.push(Reading::whole(&SET_ASIDE, copies));
-        for (node, lag) in self.replicas.follower_lag.lags() {
+        for (node, _) in cluster.peers.contacts().filter(|it| needs_link(it.0)) {
+            let lag = self.replicas.follower_lag.lag_of(node);
             out.push(FOLLOWER_LAG.seconds(node.broker_id().to_string(), lag));
         }
         cluster.replicator.readings(self.turn.now.ticks, out);

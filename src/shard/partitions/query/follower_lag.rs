@@ -49,8 +49,9 @@ impl LagTracker {
         }
     }
 
-    pub fn lags(&self) -> impl Iterator<Item = (NodeId, Span)> {
-        self.0.iter().map(|(node, follower)| (*node, follower.lag))
+    /// Returns a node's lag, which is zero if it follows no partition that this shard leads.
+    pub fn lag_of(&self, node: NodeId) -> Span {
+        self.0.get(&node).map_or(Span(0), |follower| follower.lag)
     }
 
     /// Returns the lags for `thalweg cluster status`.
