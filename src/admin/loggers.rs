@@ -82,6 +82,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.server.security.certificates",
     "thalweg.server.security.jwks",
     "thalweg.server.security.warnings",
+    "thalweg.server.startup",
     "thalweg.shard",
     "thalweg.shard.api",
     "thalweg.shard.api.configs",

@@ -106,7 +106,8 @@ fn a_file_declares_topics_that_no_client_would_be_allowed_to_create() {
         (text.contains("Topic:orders") && text.contains("Topic:state")).then_some(())
     });
     broker.kill();
-    let broker = Broker::start(&scratch.path("data"), &["--dev"]);
+    let open = ["--dev", "--override", "authorizer.class.name="];
+    let broker = Broker::start(&scratch.path("data"), &open);
     assert_eq!(topics(&broker), ["orders:2", "state:1"]);
 }
 
