@@ -3,6 +3,7 @@
 use super::{ClientSocket, Cluster, NODES};
 use crate::broker::security::with_sessions_of;
 use thalweg_base::{ShardId, Span};
+use thalweg_cluster::MetadataVersion;
 use thalweg_runtime::TlsProfile;
 use thalweg_runtime::sim::SimulatedTls;
 use thalweg_shard::testing::{Hello, Purpose};
@@ -58,6 +59,7 @@ impl Cluster {
         self.net.world(1).present_tls(end.1, presented);
         let mut frame = hello.encode();
         Purpose::Link.append_to(&mut frame);
+        frame.extend(MetadataVersion::LATEST.level().to_le_bytes());
         self.send_frame(end, &frame);
         (end, self.receive_hello(end).0)
     }
