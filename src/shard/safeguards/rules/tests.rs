@@ -169,7 +169,13 @@ fn each_waiver_is_the_default_of_its_key() {
             Some(key) => key.default,
             None => SecurityDefinition::find(it.key).expect(it.key).default,
         };
-        assert_eq!(default.unwrap_or_default(), it.waiver, "{}", it.key);
+        // Without mapping rules, the rule DEFAULT applies.
+        let unset = if it.key.ends_with(".rules") {
+            "DEFAULT"
+        } else {
+            ""
+        };
+        assert_eq!(default.unwrap_or(unset), it.waiver, "{}", it.key);
     }
 }
 
