@@ -26,7 +26,6 @@ STRICT_PYTHON=(tests/clients/stamped_writer.py tests/nodes/harness tests/runner
 TYPED_PYTHON=(tests/nodes/{benchmarker,beside_mirror,feature_times,kafka_nodes}.py tests/nodes/mirror_*.py
     tests/engine/*.py tests/nodes/tiered_*.py tests/nodes/sick_*.py tests/nodes/soak*.py
     tests/nodes/{console_node,disk_retention,formats,metrics_pipeline}.py
-    tests/clients/late_heartbeats.py
     tests/deploy/{api_server,kubelet,kubernetes,stateful_set,volumes}.py tests/deploy/helm*.py)
 
 step_python_lint() {
@@ -39,7 +38,7 @@ step_python_lint() {
         tests/nodes/{cross_check,own_workload,slow_broker}.py \
         tests/clients/{apicurio,decoding,mixed,random_schemas}.py tests/nodes/upgraded_clients.py \
         tests/nodes/{kept_sorted,memory_cap,memory_replay,memory_state,raw_client,small_volume}.py \
-        tests/engine/drivers "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
+        tests/clients/late_heartbeats.py tests/engine/drivers "${STRICT_PYTHON[@]}" "${TYPED_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null "${STRICT_PYTHON[@]}" &&
         "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null --allow-untyped-calls \
             --implicit-reexport --follow-imports silent "${TYPED_PYTHON[@]}"

@@ -43,6 +43,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/real/stop.rs", 1, "its thread"),
     ("src/runtime/real/volatile.rs", 5, "injected faults"),
     ("src/runtime/real/watchdog.rs", 4, "its thread"),
+    ("src/runtime/sim/turn_limit.rs", 2, "its thread"),
     ("src/runtime/system.rs", 9, "its callers are checked"),
     ("src/server/security/audit.rs", 5, "its thread"),
     ("src/server/security/certificates.rs", 2, "its thread"),

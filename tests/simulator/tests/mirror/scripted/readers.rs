@@ -141,8 +141,8 @@ fn the_last_acl_of_a_copy_stays_if_the_target_would_open_it_to_everyone() {
         let verified = it.operator.verify(&[]).await.expect("it is read");
         check_has(&verified.access.differences, REFUSAL);
         check_fails(it.promote(ORDERS).await, FAILED, REFUSAL);
-        let own = may("bob", Operation::Read);
-        it.send(NEW, &create_acl(&own), 3).await;
+        let on_target = may("bob", Operation::Read);
+        it.send(NEW, &create_acl(&on_target), 3).await;
         it.copy().await;
         assert_eq!(it.principals().await, ["User:bob"]);
     });
