@@ -56,7 +56,7 @@ module.exports = {
     await tab.showsRows("main", ["Value"], ["new"]);
     await tab.shows("Tailing", ".status");
     await tab.go("topics/again");
-    await tab.shows(/\s1 offset\s/, ".stats");
+    await tab.shows(/\s1 offset\s/, ".stats >> nth=0");
   },
 
   async "a local time needs no leading zeros, and a start after the end says so"({ tab }) {

@@ -43,6 +43,8 @@ def main(thalweg, folder, released):
     numbers, acknowledged = itertools.count(), []
     cluster = RolloutCluster(released, folder)
     cluster.stage = "require"
+    # The released program is not optimised, so its nodes are slow beside the upgraded ones.
+    cluster.options += ["--override", "auto.demote.enable=false"]
     secure = cluster.move_clients()
     with cluster:
         cluster.await_healthy()

@@ -7,7 +7,7 @@ step secure_node     ci       150 shared "$SECURITY_NEEDS" 'each client logs in 
 step secure_cluster  rotating 180 shared "$SECURITY_NEEDS" 'the same on three nodes, with rotation and a kill'
 step secure_steering rotating  60 shared openssl,python,java 'SASL_SSL connections move to the shard of their partition'
 step secure_rollout  rotating  60 shared python 'a plaintext cluster is secured node by node, under load'
-step secure_upgrade  ci        90 shared python 'secured nodes are upgraded under load, and then refuse a start without their file'
+step secure_upgrade  ci        90 last   python 'secured nodes are upgraded under load, and then refuse a start without their file'
 
 after secure_upgrade build_released
 
