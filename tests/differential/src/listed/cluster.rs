@@ -10,6 +10,8 @@ const ONLINE_PARTITION: &str = "{error_code=0 partition_index=0 leader_id=1000 l
 #[rustfmt::skip]
 pub const LISTED: &[Listed] = &[
     // ApiVersions.
+    listed("UpdateFeatures", &["unknown/as it is"],
+        &[["results[0].error_message", "<some>", "null"]], "a success has no message"),
     listed("ApiVersions", &["list/all"], &[
         ["supported_features[eligible.leader.replicas.version]", "{*}", "absent"],
         ["supported_features[kraft.version]", "{*}", "absent"],

@@ -34,6 +34,8 @@ fn restore_voters(nodes: usize, topics: usize) -> Cluster {
     cluster.boot(last);
     cluster.until_healthy();
     write_last_copy(&mut cluster, last);
+    // Damage in a journal's last write group would look like a torn write, which is truncated.
+    cluster.advance(Span::seconds(1));
     (0..nodes).for_each(|node| cluster.kill(node));
     for (node, disk) in backup.into_iter().enumerate() {
         *cluster.net.world(node).disk(ShardId::ZERO) = disk;
