@@ -36,7 +36,8 @@ def tier_more(cluster: TieredCluster, start: int) -> int:
 
 
 def check(thalweg: str, folder: Path, released: str, count: int) -> None:
-    settings = {"remote.log.storage.url": f"file://{folder}/bucket"}
+    # The released program is not optimised, so the upgraded nodes would demote it as slow.
+    settings = {"remote.log.storage.url": f"file://{folder}/bucket", "auto.demote.enable": "false"}
     with TieredCluster(released, str(folder), count, settings) as cluster:
         await_serving(cluster)
         cluster.create_tiered("events")

@@ -37,7 +37,9 @@ def grow(cluster, topic):
 
 
 def main(thalweg, earlier, folder, count):
-    with ResizedCluster(earlier, folder, int(count)) as cluster:
+    # The earlier program is not optimised, so the upgraded nodes would demote it as slow.
+    options = ("--shards", "2", "--override", "auto.demote.enable=false")
+    with ResizedCluster(earlier, folder, int(count), options) as cluster:
         cluster.await_started()
         with Topic("numbers", WRITER, READER, cluster) as topic:
             topic.await_progress()

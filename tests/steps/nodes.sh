@@ -212,7 +212,9 @@ step_soak() {
 
 step_upgrade() {
     step_build_released || return
-    try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER" &&
+    # The released broker is not optimised, so the upgraded nodes would demote it as slow.
+    try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER" \
+        --override auto.demote.enable=false &&
         grow_released 1 && grow_released 3
 }
 
