@@ -91,7 +91,7 @@ impl Admin {
     /// Sends ElectLeaders of type UNCLEAN, and sets the `outcome` of each partition.
     ///
     /// A partition without a running replica is left out: a replica that starts meanwhile would be
-    /// elected, although nobody has seen what it lacks.
+    /// elected, although no dry run has shown which records it lacks.
     pub fn elect_unclean(&self, offline: &mut [Offline]) -> Result<(), Failure> {
         let (offline, stopped): (Vec<_>, Vec<_>) =
             offline.iter_mut().partition(|it| it.has_running_replica());

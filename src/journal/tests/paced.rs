@@ -233,7 +233,7 @@ impl Model {
         latencies[latencies.len() * 99 / 100]
     }
 
-    /// Runs the open load for so many windows, and returns how many of them end with a limit.
+    /// Runs the open load for `windows` windows, and counts those that end with a flush limit.
     fn paced_windows(&mut self, windows: usize) -> usize {
         let is_paced = |_: &usize| {
             self.run(Load::Open, Span::millis(500));

@@ -92,7 +92,8 @@ impl Shard {
         let known = self.start_to_check().zip(self.newest_metadata());
         self.safeguards.is_new = known.is_some_and(|(start, metadata)| start.is_new(metadata));
         if self.check_safeguards().is_ok() {
-            // This precedes the registration, so that a new broker which sees that sees these too.
+            // The note comes first, so that other new brokers never see this one registered
+            // without its safeguards.
             self.note_safeguards();
             self.register_in_cluster();
         }

@@ -98,7 +98,7 @@ impl Scheduler {
     }
 
     /// Plans the next move. `metadata` is `None` while nothing may move. That ends all backoffs, so
-    /// an operator who has removed a cause can turn balancing off and on to retry at once.
+    /// turning balancing off and on retries failed moves at once, as after freeing disk space.
     pub fn next(
         &mut self,
         node: NodeId,

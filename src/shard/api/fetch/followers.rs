@@ -6,8 +6,8 @@
 //! `FOLLOWER_SERVES`, and then answers NOT_LEADER_OR_FOLLOWER once. The client refreshes its
 //! metadata and leaves. If it fetches here again instead, it is served again.
 //!
-//! A follower outside the ISR serves nobody. See `Workaround::RedirectRepeatedFetch` for the
-//! clients that would not survive that.
+//! A follower outside the ISR refuses every consumer. `Workaround::RedirectRepeatedFetch` helps
+//! the clients that would end at that error.
 
 use crate::api::leader_hints::FETCH_HINTS_VERSION;
 use crate::connection::fetch_history::LastFetch;
