@@ -6,6 +6,7 @@ step unit_tests    quick    210 alone  - 'the unit tests of the libraries'
 step cargo_tests   ci       360 alone  - 'the integration tests, and the benchmarks at their small sizes'
 step shard_tests   default  180 idle   - 'the scripted tests of one simulated broker'
 step cluster_tests ci       420 idle   - 'the scripted tests of simulated clusters'
+step demotions     ci       300 idle   - 'simulated clusters with slow, demoted or overloaded nodes'
 step simulator     ci       180 idle   - 'seeds of simulated brokers, clusters and journal crashes'
 step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
 step migrations    ci       120 idle   - 'two simulated clusters and the mirror, scripted and from seeds'
@@ -48,6 +49,8 @@ step_shard_tests() { THALWEG_FUZZ_SEED=$SEED tested broker; }
 
 # The step `simulator` runs the skipped test with more seeds.
 step_cluster_tests() { THALWEG_FUZZ_SEED=$SEED tested cluster --skip chance::a_cluster; }
+
+step_demotions() { tested sick_nodes; }
 
 # Both programs count allocations. The step `hours` runs the second at a larger size.
 step_allocations() { THALWEG_FUZZ_SEED=$SEED tested wire_fuzz && tested hours; }

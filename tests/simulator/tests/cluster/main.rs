@@ -70,7 +70,6 @@ mod sequences;
 mod set_aside;
 mod shard_moves;
 mod shares;
-mod sick_nodes;
 mod snapshots;
 mod stages;
 mod stale_leaders;

@@ -12,3 +12,7 @@ mod random;
 mod recovery;
 mod run;
 mod survival;
+
+/// The broker's allocator, which is faster than the C library's.
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::Allocator = thalweg_runtime::Allocator;
