@@ -59,8 +59,11 @@ pub fn run(options: &Elect, connector: &Connector) -> Result<u8, Failure> {
     Ok(u8::from(offline.iter().any(has_failed)))
 }
 
-/// Names what an election would give up: `orders-0:2@10` if node 2 would lead from offset 10 on.
+/// Names what an election would give up: `orders-0.e7:2@10` if node 2 would lead from offset 10 on.
 /// Until a candidate is chosen, every running replica is named. Returns `None` if none runs.
+///
+/// The 7 is the leader epoch. If the complete replica returns, takes more records and fails again,
+/// the offset is the same, but more would be lost.
 fn loss_of(one: &Offline, numbers: NodeNumbers) -> Option<String> {
     let may_lead = |broker: &i32| one.candidate.is_none_or(|chosen| chosen == *broker);
     let leaders = (one.log_ends.iter()).filter(|(broker, _)| may_lead(broker));
@@ -73,7 +76,8 @@ fn loss_of(one: &Offline, numbers: NodeNumbers) -> Option<String> {
         format!("{}@{from}", numbers.of(*broker))
     });
     let leaders = Vec::from_iter(leaders).join("+");
-    (one.has_running_replica()).then(|| format!("{}-{}:{leaders}", one.topic, one.partition))
+    let (topic, partition, epoch) = (&one.topic, one.partition, one.leader_epoch);
+    (one.has_running_replica()).then(|| format!("{topic}-{partition}.e{epoch}:{leaders}"))
 }
 
 fn is_tiered(admin: &Admin, topic: &str) -> Result<bool, Failure> {
@@ -169,6 +173,7 @@ mod tests {
         let offline = |partition, candidate, eligible: &[i32]| Offline {
             topic: "t".to_owned(),
             partition,
+            leader_epoch: 7,
             candidate,
             log_ends: Option::into_iter(candidate)
                 .map(|it| (it, Some(12)))
@@ -195,7 +200,7 @@ mod tests {
         let losses = all.map(|it| loss_of(&it, NodeNumbers::OfThalweg));
         assert_eq!(
             losses.each_ref().map(Option::as_deref),
-            [Some("t-0:1@12"), Some("t-1:1@complete"), None]
+            [Some("t-0.e7:1@12"), Some("t-1.e7:1@complete"), None]
         );
     }
 
@@ -231,7 +236,7 @@ mod tests {
         assert_eq!(to_json(&all[1])["unknown_on"], json!([3000]));
         assert_eq!(to_json(&all[3])["may_lose_records"], json!(true));
         let loss = |index: usize| loss_of(&all[index], NodeNumbers::OfThalweg).unwrap();
-        assert_eq!(loss(2), "-0:1@unknown");
-        assert_eq!(loss(3), "-0:1@5+2@5+3@5");
+        assert_eq!(loss(2), "-0.e0:1@unknown");
+        assert_eq!(loss(3), "-0.e0:1@5+2@5+3@5");
     }
 }

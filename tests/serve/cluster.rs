@@ -547,9 +547,12 @@ fn an_unclean_election_previews_the_data_loss() {
         nodes.run("cluster status", "").filter(recommends)
     });
     let shown = wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
-    let confirm = "--execute --plan orders-0:2@10";
-    assert!(shown.trim_end().ends_with(confirm), "{shown}");
-    for flags in ["--execute", "--execute --plan orders-0:2@20"] {
+    let confirm = shown[shown.rfind("--execute").expect("a command")..].trim_end();
+    let epoch = confirm.strip_prefix("--execute --plan orders-0.e");
+    let epoch = epoch.and_then(|it| it.strip_suffix(":2@10")).expect(&shown);
+    let other_offset = confirm.replace("@10", "@20");
+    let other_epoch = confirm.replace(&format!(".e{epoch}"), &format!(".e{epoch}0"));
+    for flags in ["--execute", &other_offset, &other_epoch] {
         let refused = nodes.try_run(&format!("{elect} {flags}"), "");
         assert!(refused.is_err_and(|it| it.contains(confirm)), "{flags}");
     }

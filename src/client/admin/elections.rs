@@ -23,6 +23,8 @@ const PAGE_PARTITIONS: i32 = 2_000;
 pub struct Offline {
     pub topic: String,
     pub partition: i32,
+    /// It rises whenever the partition gets a leader, which may then take more records.
+    pub leader_epoch: i32,
     /// The broker that would become leader, or `None` if that is not known yet or none runs.
     pub candidate: Option<i32>,
     /// The log end offset of each running replica, or `None` if it is unknown.
@@ -44,6 +46,7 @@ impl Offline {
         Self {
             topic: topic.to_owned(),
             partition: partition.partition_index,
+            leader_epoch: partition.leader_epoch,
             candidate: candidate.copied().map(i32::from_be_bytes),
             eligible: eligible.map(|id: &BrokerId| id.0).collect(),
             log_ends: running.map(|id| (id.0, None)).collect(),
