@@ -12,7 +12,7 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::{leader_epoch, text};
 use crate::machine::Shard;
-use crate::message::{FetchPart, Message, PartIndex, RequestContext};
+use crate::message::{FetchPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use crate::turn::Turn;
@@ -155,7 +155,7 @@ impl Shard {
         let session = self.requests.sessions.get_mut(id);
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let before = session.size();
-        let (mut fits, mut locations) = (true, Vec::new());
+        let (mut fits, mut forgotten) = (true, Vec::new());
         for piece in call.unread.by_ref().take(FETCH_PARTITIONS_PER_TURN_MAX) {
             match piece {
                 RequestItem::Topic(name, id) => {
@@ -170,7 +170,7 @@ impl Shard {
                 }
                 RequestItem::Forgotten(partition) => {
                     let topic = cursor.topic.as_ref();
-                    locations.extend(topic.and_then(|topic| session.forget(topic, partition)));
+                    forgotten.extend(topic.and_then(|topic| session.forget(topic, partition)));
                 }
             }
         }
@@ -193,10 +193,11 @@ impl Shard {
         if has_grown {
             self.evict_kept_fetches();
         }
-        for (owner, stream) in locations {
-            self.requests.tails.forget(id.0, (owner, stream));
-            let (session, stream) = (id.0, Some(stream));
-            self.turn.send(owner, Message::EndWatch { session, stream });
+        for watch in forgotten {
+            self.requests.tails.forget(id.0, watch.location);
+            if let Some(displaced) = watch.displaced {
+                self.turn.end_watch(id.0, displaced);
+            }
         }
         if is_over {
             // As in Kafka: the reply has no session any more.
@@ -231,6 +232,15 @@ impl Shard {
             cursor.left = FETCH_SESSION_PARTS_PER_LOOK;
         }
         is_polling
+    }
+
+    /// Returns true if a fetch that is about to wait must be answered instead, because partitions
+    /// that its session has forgotten have records. See `forgotten`.
+    pub(super) fn take_forgotten_with_records(&mut self, id: SessionId) -> bool {
+        let session = self.requests.sessions.get_mut(id);
+        let ready = session.map_or_else(Vec::new, |it| it.forgotten.take_ready());
+        ready.iter().for_each(|it| self.turn.end_watch(id.0, *it));
+        !ready.is_empty()
     }
 
     pub(super) fn end_session(&mut self, id: SessionId) {

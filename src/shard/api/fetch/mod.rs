@@ -8,7 +8,8 @@
 //!
 //! Sessions and most sessionless fetches (`kept`) use watches instead of waits. A watch outlives
 //! its request, and `Changed` triggers another read of only the partitions that it names. For
-//! a tailing consumer it also carries their new batches (`tails`).
+//! a tailing consumer it also carries their new batches (`tails`). A watch also outlives its
+//! partition's place in a session (`forgotten`).
 
 pub mod kept;
 pub mod redirects;
@@ -18,6 +19,7 @@ pub mod tails;
 
 mod call;
 mod followers;
+mod forgotten;
 mod incremental;
 mod memory;
 mod owners;
@@ -377,7 +379,14 @@ impl Shard {
         });
         let now = self.turn.now.ticks;
         if !call.is_scanning() && !call.has_unsent() && !is_due && call.changed.is_empty() {
-            return self.clients.enter_stage(&call.context, Stage::Wait, now);
+            self.clients.enter_stage(&call.context, Stage::Wait, now);
+            // A client that waits for more than one batch has asked for fewer responses.
+            let session = call.session.as_ref().filter(|_| call.bytes_min <= 1);
+            let session = session.map(|cursor| cursor.id);
+            if session.is_some_and(|id| self.take_forgotten_with_records(id)) {
+                self.end_waits(vec![token]);
+            }
+            return;
         }
         self.clients.enter_stage(&call.context, Stage::Queue, now);
         if !call.is_scanning() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {

@@ -99,8 +99,10 @@ impl ReplyBuilder {
                     if let Some(list) = &mut reply.aborted {
                         list.extend(fetched.aborted.iter().map(aborted));
                     }
-                    let more = !fetched.plan.is_empty();
+                    let mut more = !fetched.plan.is_empty();
                     if !fetched.batches.is_empty() {
+                        let fits = self.session.is_some() && fetched.bytes() <= self.left;
+                        more = !fits || fetched.has_more();
                         reply.records = take_fitting(fetched, &mut self.left, &mut self.first);
                         fetched.is_sent = !reply.records.is_empty();
                     }

@@ -20,6 +20,7 @@ use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_wire::ErrorCode;
 
+use super::forgotten::{ForgottenPartitions, Location};
 use super::read_queue::ReadQueue;
 use super::slab::{PartId, Slab};
 
@@ -49,7 +50,7 @@ pub struct SessionPart {
     pub index: i32,
     pub position: Position,
     /// The shard and stream that the partition was last read from. That shard may be watching it.
-    pub location: Option<(ShardId, StreamId)>,
+    pub location: Option<Location>,
     /// The high watermark and log start offset last sent to the client for this partition.
     last_sent: Option<(i64, i64)>,
     /// The partition's key in `read_queue`, or `None` if it is unchanged since the last reply.
@@ -57,6 +58,8 @@ pub struct SessionPart {
     /// Whether the partition has changed since its last read. If so, it stays in `read_queue` even
     /// after that read's result is sent.
     is_stale: bool,
+    /// Whether a limit has left records out of the last reply.
+    has_more: bool,
 }
 
 /// The result of one partition in one fetch.
@@ -69,6 +72,14 @@ pub struct PartitionSummary {
     pub more: bool,
     pub high_watermark: i64,
     pub log_start: i64,
+}
+
+/// The result of `Session::forget`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ForgottenWatch {
+    pub location: Location,
+    /// A partition that was forgotten earlier, and whose watch must end now.
+    pub displaced: Option<Location>,
 }
 
 /// An incremental fetch session (KIP-227).
@@ -94,7 +105,8 @@ pub struct Session {
     /// Partition ids by topic and index, without empty topics. These are B-trees because the client
     /// chooses the keys and mostly sends them in order.
     by_name: BTreeMap<Arc<SessionTopic>, BTreeMap<i32, PartId>>,
-    by_stream: IdMap<(ShardId, StreamId), PartId>,
+    by_stream: IdMap<Location, PartId>,
+    pub forgotten: ForgottenPartitions,
     /// Every shard that a partition was read from.
     owners: BTreeSet<ShardId>,
     /// The partitions that the next fetch reads, in round-robin order.
@@ -190,6 +202,7 @@ impl Session {
             last_sent: None,
             queue_key: None,
             is_stale: false,
+            has_more: false,
         };
         let part = self.parts.insert(new);
         self.charge();
@@ -223,8 +236,8 @@ impl Session {
         self.touch(part);
     }
 
-    /// Removes a partition. Returns where it may be watched.
-    pub fn forget(&mut self, topic: &SessionTopic, index: i32) -> Option<(ShardId, StreamId)> {
+    /// Removes a partition, whose watch stays in `forgotten`. Returns `None` if it has no watch.
+    pub fn forget(&mut self, topic: &SessionTopic, index: i32) -> Option<ForgottenWatch> {
         let indexes = self.by_name.get_mut(topic)?;
         let part = indexes.remove(&index)?;
         if indexes.is_empty() {
@@ -237,7 +250,11 @@ impl Session {
         }
         let location = cached.location?;
         self.by_stream.remove(&location);
-        Some(location)
+        let has_records = cached.is_stale || cached.has_more;
+        Some(ForgottenWatch {
+            location,
+            displaced: self.forgotten.add(location, has_records),
+        })
     }
 
     /// Records the shard and stream that a partition is about to be read from.
@@ -254,6 +271,7 @@ impl Session {
             self.by_stream.remove(&before);
         }
         self.by_stream.insert(location, part);
+        self.forgotten.remove(location);
         self.owners.insert(owner);
     }
 
@@ -265,6 +283,9 @@ impl Session {
         parts.extend(streams.iter().filter_map(find));
         for &part in &parts {
             self.mark_stale(part);
+        }
+        if parts.len() < streams.len() {
+            (streams.iter()).for_each(|stream| self.forgotten.on_changed((owner, *stream)));
         }
         parts
     }
@@ -295,6 +316,7 @@ impl Session {
         let offsets = (summary.high_watermark, summary.log_start);
         let has_changed = summary.failed || summary.sent > 0 || cached.last_sent != Some(offsets);
         cached.last_sent = (!summary.failed).then_some(offsets);
+        cached.has_more = summary.more;
         let waits = summary.failed || summary.sent > 0 || summary.more || cached.is_stale;
         let sent = summary.sent > 0;
         if (!waits || sent || summary.failed)

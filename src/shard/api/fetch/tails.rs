@@ -11,14 +11,14 @@ use thalweg_base::limits::FETCH_BATCHES_MAX;
 use thalweg_base::{IdMap, ShardId};
 use thalweg_journal::StreamId;
 
+use super::forgotten::Location;
+
 /// The budget of a shard.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// A consumer that lets this many changes of a partition pass without a fetch is not tailing. It
 /// costs less if its watches end with their first change.
 const CHANGES_MAX: usize = 16;
-
-type Location = (ShardId, StreamId);
 
 /// The sessions and kept fetches that are tailing, by the id of their watches.
 #[derive(Debug, Default)]

@@ -10,6 +10,7 @@ use thalweg_journal::StreamId;
 use thalweg_runtime::ConnectionId;
 
 use super::call::FetchCall;
+use super::forgotten::Location;
 use super::kept::{Conditions, KeptFetches, KeptId};
 use super::racks::ClientRack;
 
@@ -81,8 +82,7 @@ impl Shard {
     ) {
         if from != self.id {
             for stream in self.requests.tails.on_changed(watch, from, streams, reads) {
-                let (session, stream) = (watch, Some(stream));
-                self.turn.send(from, Message::EndWatch { session, stream });
+                self.turn.end_watch(watch, (from, stream));
             }
         }
         let Some(kept) = self.requests.kept.get_mut(KeptId(watch)) else {
@@ -137,6 +137,12 @@ impl Shard {
 }
 
 impl Turn {
+    /// Ends the watch that a session or a kept fetch has on one partition.
+    pub(super) fn end_watch(&mut self, session: i32, (owner, stream): Location) {
+        let stream = Some(stream);
+        self.send(owner, Message::EndWatch { session, stream });
+    }
+
     /// Ends all watches of a session or of a kept fetch.
     pub(super) fn end_watches(&mut self, session: i32, owners: impl IntoIterator<Item = ShardId>) {
         for owner in owners {

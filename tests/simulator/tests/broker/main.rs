@@ -17,6 +17,7 @@ mod epochs;
 mod error_messages;
 mod faults;
 mod fetch;
+mod forgotten_partitions;
 mod group_configs;
 mod group_kinds;
 mod group_lag;

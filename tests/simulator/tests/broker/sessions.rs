@@ -7,8 +7,8 @@ use thalweg_wire::messages::fetch_request::ForgottenTopic;
 use thalweg_wire::messages::{DeleteTopicsRequest, FetchResponse};
 
 /// A client's side of one session.
-struct Client {
-    socket: SocketId,
+pub(super) struct Client {
+    pub socket: SocketId,
     id: i32,
     epoch: i32,
 }
@@ -45,7 +45,7 @@ fn entry(
 
 impl Client {
     /// Creates a session with a full fetch.
-    fn open(broker: &mut Broker, parts: &[(&str, i32, i64)]) -> (Self, FetchResponse) {
+    pub fn open(broker: &mut Broker, parts: &[(&str, i32, i64)]) -> (Self, FetchResponse) {
         let socket = broker.connect_to(0);
         let request = fetch_of(parts, 0, 1).with_session_epoch(0);
         let response = broker.call(socket, &request, 11);
@@ -61,7 +61,7 @@ impl Client {
         )
     }
 
-    fn request(&mut self, parts: &[(&str, i32, i64)], wait_ms: i32) -> FetchRequest {
+    pub fn request(&mut self, parts: &[(&str, i32, i64)], wait_ms: i32) -> FetchRequest {
         let epoch = self.epoch;
         self.epoch += 1;
         fetch_of(parts, wait_ms, 1)
@@ -80,7 +80,7 @@ impl Client {
 }
 
 /// Returns fetch positions at offset 0 for the first `count` partitions of "t".
-fn all(count: i32) -> Vec<(&'static str, i32, i64)> {
+pub(super) fn all(count: i32) -> Vec<(&'static str, i32, i64)> {
     (0..count).map(|partition| ("t", partition, 0)).collect()
 }
 

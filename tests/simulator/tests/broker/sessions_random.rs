@@ -2,6 +2,9 @@
 //! is behind in any of its partitions gets the next records without waiting. A fetch that does
 //! not wait has records if any were acknowledged before it was sent.
 //!
+//! Some fetches leave out the partitions of the last response, as those of Java before 4.0 do. Such
+//! a consumer still wants their records, and must not wait either.
+//!
 //! THALWEG_FUZZ_SEED repeats a run, THALWEG_FUZZ_RUNS sets the number of rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +18,8 @@ use thalweg_wire::messages::fetch_request::ForgottenTopic;
 const TOPICS: [&str; 2] = ["a", "b"];
 /// A `max_wait_ms` far beyond `TIMEOUT`, so that a missed wakeup shows as a missing response.
 const WAIT_MS: i32 = 3_600_000;
+/// The forgotten partitions that a session still watches.
+const LEFT_OUT_MAX: usize = 64;
 
 type Partition = (&'static str, i32);
 type Offsets = BTreeMap<Partition, i64>;
@@ -28,6 +33,8 @@ struct Consumer {
     /// The partitions whose new positions the next request sends.
     moved: BTreeSet<Partition>,
     forgotten: BTreeSet<Partition>,
+    /// The partitions that the request in flight leaves out, and the next one names again.
+    left_out: Offsets,
     is_waiting: bool,
     /// Whether the request in flight must get records, although it does not wait for them.
     expects_records: bool,
@@ -49,6 +56,18 @@ fn value_at((topic, index): Partition, offset: i64) -> Vec<u8> {
     format!("{topic}-{index}@{offset}").repeat(times).into()
 }
 
+impl Consumer {
+    /// Makes the next request forget some of `received`. A session needs one partition.
+    fn leave_out(&mut self, received: BTreeSet<Partition>) {
+        let count = LEFT_OUT_MAX.min(self.positions.len() - 1);
+        for partition in received.into_iter().take(count) {
+            (self.left_out).extend(self.positions.remove_entry(&partition));
+            self.moved.remove(&partition);
+            self.forgotten.insert(partition);
+        }
+    }
+}
+
 impl Run {
     fn any_partition(&mut self) -> Partition {
         let count = (self.ends.len() / TOPICS.len()) as u64;
@@ -65,6 +84,7 @@ impl Run {
             high_watermarks: Offsets::new(),
             moved: self.ends.keys().copied().collect(),
             forgotten: BTreeSet::new(),
+            left_out: Offsets::new(),
             is_waiting: false,
             expects_records: false,
         }
@@ -105,8 +125,15 @@ impl Run {
         if std::mem::replace(&mut consumer.is_waiting, true) {
             return;
         }
-        while self.random.one_in(3) {
-            self.reassign(consumer);
+        let received = consumer.moved.clone();
+        consumer.moved.extend(consumer.left_out.keys());
+        consumer.positions.append(&mut consumer.left_out);
+        if self.random.one_in(3) {
+            while self.random.one_in(2) {
+                self.reassign(consumer);
+            }
+        } else if consumer.epoch > 0 && self.random.one_in(2) {
+            consumer.leave_out(received);
         }
         let moved = std::mem::take(&mut consumer.moved).into_iter();
         let named = moved.map(|it| (it.0, it.1, consumer.positions[&it]));
@@ -186,7 +213,7 @@ impl Run {
     fn catch_up(&mut self, consumer: &mut Consumer) {
         for _ in 0..1_000 {
             self.fetch(consumer);
-            let mut positions = consumer.positions.iter();
+            let mut positions = consumer.positions.iter().chain(&consumer.left_out);
             let Some((&behind, _)) = positions.find(|(it, at)| **at < self.ends[*it]) else {
                 for (partition, end) in consumer.positions.iter().filter(|(_, end)| **end > 0) {
                     assert_eq!(consumer.high_watermarks[partition], *end, "{partition:?}");

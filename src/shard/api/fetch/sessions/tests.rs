@@ -122,7 +122,8 @@ fn a_change_requeues_a_partition_unless_it_was_forgotten() {
 
     assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), [slot(1)]);
     assert_eq!(due(&session), [1]);
-    assert_eq!(session.forget(&topic("t"), 1), Some(location(1)));
+    assert!(session.forget(&topic("t"), 1).is_some());
+    assert_eq!(session.forgotten.take_ready(), [location(1)]);
     assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), []);
     assert_eq!(due(&session), [0; 0]);
     assert_eq!(session.len(), 1);
