@@ -198,6 +198,22 @@ pub const CLIENT_CPU: Figure = Figure {
     name: "load generator CPU s/GB",
     of: |it| it.own_cpu_seconds_per_gb,
 };
+const CLIENT_CORES: Figure = Figure {
+    name: "load generator cores",
+    of: Report::client_cores,
+};
+const CLIENT_COMPILER: Figure = Figure {
+    name: "% of the client's CPU in the JIT compiler",
+    of: |it| Some(100.0 * it.java.as_ref()?.compiler_share?),
+};
+const PRODUCE_REQUESTS: Figure = Figure {
+    name: "Produce requests/s",
+    of: |it| it.requests_per_second(it.produced.as_ref()),
+};
+const FETCH_REQUESTS: Figure = Figure {
+    name: "Fetch requests/s",
+    of: |it| it.requests_per_second(it.consumed.as_ref()),
+};
 pub const RESIDENT: Figure = Figure {
     name: "broker MiB resident",
     of: |it| it.broker.resident_mib,
@@ -239,7 +255,7 @@ pub const P99_OF_FLUSH: Figure = Figure {
     of: |it| it.shares?.p99_of_flush,
 };
 
-pub(super) const ALL: [Figure; 43] = [
+pub(super) const ALL: [Figure; 47] = [
     PARTITION_REPLAY,
     PARTITION_REPLAY_BYTES,
     TOPIC_REPLAY,
@@ -271,6 +287,10 @@ pub(super) const ALL: [Figure; 43] = [
     WARM_UP,
     COMPILER,
     CLIENT_CPU,
+    CLIENT_CORES,
+    CLIENT_COMPILER,
+    PRODUCE_REQUESTS,
+    FETCH_REQUESTS,
     RESIDENT,
     GROWTH,
     FLUSHES,

@@ -14,6 +14,10 @@ pub const KAFKA_VERSION: &str = "4.4.0";
 /// The version of the logging backend that Kafka's distribution adds to `kafka_2.13`.
 const LOG4J_VERSION: &str = "2.24.3";
 
+const CLIENTS: &str = "kafka-clients";
+/// `FixedRate.java` needs this library, which only the broker depends on.
+const HISTOGRAM_VERSION: &str = "2.2.2";
+
 /// Returns the directory with Kafka's jars, downloading them if needed.
 ///
 /// The cache is `THALWEG_CACHE`, or else `thalweg` in the user's cache directory.
@@ -24,6 +28,11 @@ pub fn kafka_jars(version: &str) -> Result<PathBuf, String> {
 /// Returns the directory with the jars of Kafka's command-line tools, downloading them if needed.
 pub fn tool_jars() -> Result<PathBuf, String> {
     jars("kafka-perf", "kafka-tools", KAFKA_VERSION)
+}
+
+/// Returns the directory with the jars of an earlier Java client, downloading them if needed.
+pub fn client_jars(version: &str) -> Result<PathBuf, String> {
+    jars("kafka-clients", CLIENTS, version)
 }
 
 fn jars(directory: &str, artifact: &str, version: &str) -> Result<PathBuf, String> {
@@ -106,6 +115,9 @@ fn pom_text(artifact: &str, version: &str) -> String {
         "log4j-slf4j-impl",
         LOG4J_VERSION,
     );
+    if artifact == CLIENTS {
+        dependencies += &dependency("org.hdrhistogram", "HdrHistogram", HISTOGRAM_VERSION);
+    }
     format!(
         "<project xmlns=\"http://maven.apache.org/POM/4.0.0\">\n\
          <modelVersion>4.0.0</modelVersion>\n\

@@ -23,7 +23,7 @@ pub mod throttle;
 mod volume;
 
 pub use child::{Broker, child_command};
-pub use jars::{KAFKA_VERSION, kafka_jars, tool_jars};
+pub use jars::{KAFKA_VERSION, client_jars, kafka_jars, tool_jars};
 pub use kafka::{Kafka, KafkaCommand};
 pub use membership::Membership;
 pub use nodes::Nodes;

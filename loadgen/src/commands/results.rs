@@ -60,11 +60,12 @@ enum Participants {
 }
 
 /// The presets and their participants. Partition and core scaling are run separately.
-const SCHEDULE: [(&str, Participants); 36] = [
+const SCHEDULE: [(&str, Participants); 38] = [
     ("pipeline", Participants::All),
     ("pipeline-5k", Participants::All),
     ("pipeline-200k", Participants::All),
     ("pipeline-java", Participants::All),
+    ("pipeline-java-defaults", Participants::Defaults),
     ("pipeline-3-nodes", Participants::Defaults),
     ("pipeline-slow-node", Participants::Defaults),
     ("pipeline-cloud", Participants::All),
@@ -72,6 +73,7 @@ const SCHEDULE: [(&str, Participants); 36] = [
     (PICTURED, Participants::All),
     ("steady-1m", Participants::All),
     (JAVA_PRESET, Participants::All),
+    ("openmessaging", Participants::Defaults),
     ("two-million", Participants::All),
     ("two-million-3", Participants::All),
     ("batch-16k", Participants::All),

@@ -65,7 +65,7 @@ impl Participant for Target {
     /// it.
     fn run(&mut self, name: &str, settings: &Settings) -> Result<(Report, Outcome), String> {
         let kills = self.kills;
-        let is_own_client = Client::select(name, self.client_program.as_deref()).is_none();
+        let is_own_client = Client::select(settings, self.client_program.as_deref()).is_none();
         if kills.throttle_node.is_some() && !is_own_client {
             // The throttling begins in the warm-up, which another client cannot extend.
             return Err("--throttle-node needs loadgen's own client".to_owned());
@@ -216,7 +216,7 @@ impl Target {
         };
         watch.steady_state = wait;
         watch.throttle = throttle;
-        match Client::select(name, self.client_program.as_deref()) {
+        match Client::select(settings, self.client_program.as_deref()) {
             Some(client) => {
                 let fixed = wait.map(|it| it.fixed_warm_up());
                 plan.warm_up = plan.warm_up.max(fixed.unwrap_or_default());

@@ -241,8 +241,9 @@ impl Report {
         };
         report.conditions.steady_state = seen.steady_state;
         report.broker.space_per_byte = seen.space_per_byte;
-        if let Some(produced) = report.produced.as_mut().filter(|_| seen.is_other_client) {
-            produced.silence_ms_max = None;
+        if seen.is_other_client {
+            let sides = report.produced.iter_mut().chain(&mut report.consumed);
+            sides.for_each(|it| it.silence_ms_max = None);
         }
         report
     }
@@ -311,6 +312,18 @@ impl Report {
     pub fn offered_bytes_per_second(&self) -> Option<f64> {
         let side = self.produced.as_ref().filter(|it| it.records > 0)?;
         Some(self.rate_wanted? * 1e6 * side.megabytes_per_second? / side.records_per_second?)
+    }
+
+    /// Returns the cores that the load generator, or the client in its place, has used.
+    pub fn client_cores(&self) -> Option<f64> {
+        let side = self.produced.as_ref().or(self.consumed.as_ref())?;
+        Some(self.own_cpu_seconds_per_gb? * side.megabytes_per_second? / 1e3)
+    }
+
+    /// Returns how many of a side's requests were answered each second, if its client counts them.
+    pub fn requests_per_second(&self, side: Option<&SideReport>) -> Option<f64> {
+        let side = side.filter(|it| it.records_per_second.is_some() && it.requests > 0)?;
+        Some(side.requests as f64 / self.seconds)
     }
 
     /// Returns the consumers' results if there are any, or else the producers'.

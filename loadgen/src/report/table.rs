@@ -41,8 +41,11 @@ impl Report {
             shares.write(&mut out);
         }
         if let Some(cpu) = self.own_cpu_seconds_per_gb {
-            let _ = writeln!(out, "  load generator {cpu:.2} CPU s/GB");
+            let cores = self.client_cores().map(|it| format!(" ({it:.2} cores)"));
+            let cores = cores.unwrap_or_default();
+            let _ = writeln!(out, "  load generator {cpu:.2} CPU s/GB{cores}");
         }
+        self.write_requests(&mut out);
         self.replays.iter().for_each(|it| it.write(&mut out));
         self.ledger.write(&mut out);
         self.groups.iter().for_each(|it| it.write(&mut out));
@@ -90,6 +93,21 @@ impl Report {
         self.timeline.write(self.timeline_kind().meaning(), out);
         if let Some(java) = &self.java {
             java.write(out);
+        }
+    }
+
+    /// Writes the rates of requests, which a Java client's CPU time follows more than its records.
+    fn write_requests(&self, out: &mut String) {
+        let sides = [("Produce", &self.produced), ("Fetch", &self.consumed)];
+        let rates = Vec::from_iter(sides.into_iter().filter_map(|(name, side)| {
+            let rate = self.requests_per_second(side.as_ref())?;
+            Some(format!("{} {name}", grouped(rate)))
+        }));
+        if !rates.is_empty() {
+            let _ = writeln!(out, "    requests     {} a second", rates.join(" and "));
+        }
+        if let Some(share) = self.java.as_ref().and_then(|it| it.compiler_share) {
+            let _ = writeln!(out, "    JIT compiler {:.1} % of its CPU", 100.0 * share);
         }
     }
 

@@ -8,14 +8,14 @@ use shapes::{
 };
 use thalweg_load::{Keys, ZIPF_SKEW};
 
-use crate::workload::settings::{Kind, Settings};
+use crate::workload::settings::{JavaClient, Kind, Settings};
 use crate::workload::values::{KeyChoice, Lengths};
 
 pub const REPLAY: &str = "replay";
 /// The preset in which the Java client sends large records without keys.
 pub const JAVA_PRESET: &str = "java-50k";
-/// The preset in which the Java client runs `pipeline`.
-pub const JAVA_PIPELINE: &str = "pipeline-java";
+/// The client's JVM is new in every run, and compiles for this long on two cores.
+const JAVA_WARM_UP_SECONDS: f64 = 20.0;
 
 pub struct Preset {
     pub name: &'static str,
@@ -46,7 +46,7 @@ pub enum Deployment {
 
 /// Returns true if Apache's Java client runs the preset of this name.
 pub fn is_java_preset(name: &str) -> bool {
-    [JAVA_PRESET, JAVA_PIPELINE].contains(&name)
+    Preset::named(name).is_ok_and(|it| it.settings(false).java_client.is_some())
 }
 
 impl Preset {
@@ -120,12 +120,40 @@ pub const PRESETS: &[Preset] = &[
         full: Full::Run(|| pipeline(200_000)),
     },
     Preset {
-        name: JAVA_PIPELINE,
+        name: "pipeline-java",
         scenario: 16,
         about: "pipeline with Apache's Java clients",
         full: Full::Run(|| Settings {
-            warm_up: Some(5.0),
+            java_client: Some(JavaClient::Current),
+            warm_up: Some(JAVA_WARM_UP_SECONDS),
             ..pipeline(50_000)
+        }),
+    },
+    Preset {
+        name: "pipeline-java-defaults",
+        scenario: 16,
+        about: "pipeline with Apache's Java clients, and their default linger of 5 ms",
+        full: Full::Run(|| Settings {
+            java_client: Some(JavaClient::Current),
+            linger_ms: Some(5.0),
+            warm_up: Some(JAVA_WARM_UP_SECONDS),
+            ..pipeline(50_000)
+        }),
+    },
+    Preset {
+        name: "openmessaging",
+        scenario: 4,
+        about: "the OpenMessaging Benchmark's Java clients and settings: 16 partitions, 100,000/s",
+        full: Full::Run(|| Settings {
+            java_client: Some(JavaClient::OpenMessaging),
+            partitions: Some(16),
+            keys: None,
+            producers: Some(1),
+            batch_bytes: Some(1 << 20),
+            request_batches: Some(1),
+            fetch_partition_bytes: Some(10 << 20),
+            warm_up: Some(JAVA_WARM_UP_SECONDS),
+            ..pipeline(100_000)
         }),
     },
     Preset {
@@ -269,8 +297,8 @@ pub const PRESETS: &[Preset] = &[
             request_batches: Some(1),
             acks: Some(-1),
             idempotent: Some(true),
-            // The client's JVM is new in every run, and compiles for this long on two cores.
-            warm_up: Some(15.0),
+            java_client: Some(JavaClient::Current),
+            warm_up: Some(JAVA_WARM_UP_SECONDS),
             ..steady(50_000)
         }),
     },

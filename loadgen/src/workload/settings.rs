@@ -70,6 +70,19 @@ pub enum GroupProtocol {
     Share,
 }
 
+/// A release of Apache's Java clients.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
+pub enum JavaClient {
+    /// The release of the Kafka that loadgen starts
+    #[serde(rename = "4.4")]
+    #[value(name = "4.4")]
+    Current,
+    /// The release of the OpenMessaging Benchmark
+    #[serde(rename = "3.6.1")]
+    #[value(name = "3.6.1")]
+    OpenMessaging,
+}
+
 /// The optional settings of a run, as flags and as TOML keys of a workload file.
 #[derive(clap::Args, Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
@@ -77,6 +90,9 @@ pub struct Settings {
     /// The kind of workload
     #[arg(long, value_enum)]
     pub workload: Option<Kind>,
+    /// Send and read with Apache's Java clients of this release; only in a comparison
+    #[arg(long, value_enum, value_name = "RELEASE")]
+    pub java_client: Option<JavaClient>,
     /// Topics to create
     #[arg(long)]
     pub topics: Option<u32>,

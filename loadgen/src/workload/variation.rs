@@ -23,7 +23,7 @@ pub struct Vary {
 /// One load of a command.
 #[derive(Clone, Debug)]
 pub struct Variant {
-    /// The name in reports. That of a preset also selects its client.
+    /// The name in reports.
     pub name: String,
     /// The varied keys with their values, such as `linger-ms=5 acks=1`.
     pub label: Option<String>,

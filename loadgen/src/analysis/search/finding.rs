@@ -51,7 +51,7 @@ impl SearchStep {
         if !report.is_valid() {
             return Self::invalid(rate, &format!("the run does not hold{}", report.cause()));
         }
-        let generator_cores = generator_cores(report);
+        let generator_cores = report.client_cores();
         if let Some(overload) = report.overload() {
             return Self {
                 rate,
@@ -195,9 +195,4 @@ impl Limit {
             Self::Overload
         }
     }
-}
-
-fn generator_cores(report: &Report) -> Option<f64> {
-    let gigabytes_per_second = report.produced.as_ref()?.megabytes_per_second? / 1e3;
-    Some(report.own_cpu_seconds_per_gb? * gigabytes_per_second)
 }

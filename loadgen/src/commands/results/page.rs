@@ -348,7 +348,7 @@ impl PresetResults {
         let over_time = [BEST_P99, WORST_P99];
         let main = match self.preset.name {
             JAVA_PRESET => [&publish[..], &over_time, &[JAVA_REQUEST, JAVA_GC]].concat(),
-            name if name.starts_with("pipeline") => vec![
+            name if name.starts_with("pipeline") || is_java_preset(name) => vec![
                 END_TO_END_P99,
                 END_TO_END_P50,
                 PUBLISH_P99,

@@ -37,10 +37,19 @@ fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
     let readers = ["fetch-1", "fetch-3", "backlog"];
     let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
     let pipelines = ["pipeline", "pipeline-5k", "pipeline-200k", "pipeline-java"];
+    let java = ["pipeline-java-defaults"];
     let deployed = ["pipeline-3-nodes", "pipeline-slow-node", "pipeline-cloud"];
     assert_eq!(
         without,
-        [&pipelines[..], &deployed, &[REPLAY], &readers, &large].concat()
+        [
+            &pipelines[..],
+            &java,
+            &deployed,
+            &[REPLAY],
+            &readers,
+            &large
+        ]
+        .concat()
     );
 }
 

@@ -122,6 +122,11 @@ impl RunArguments {
         }
         self.search.set_first_rate(&mut base.settings);
         let variants = Variant::all(&base, &flags, &self.vary)?;
+        if variants.iter().any(|it| it.settings.java_client.is_some()) {
+            return Err(
+                "only a comparison starts the Java client: run `loadgen versus`".to_owned(),
+            );
+        }
         if let Some(part) = self.part {
             if base.settings.load.is_some() {
                 return Err("a part cannot probe the whole load's peak: use --rate".to_owned());

@@ -27,6 +27,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.Metric;
+import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -69,6 +70,7 @@ public final class FixedRate {
     private volatile boolean isOver;
     private long collectedMs;
     private long requests;
+    private long fetches;
 
     /** The records from `first` up to `end`, the first of which is due at `startNs`. */
     private record Schedule(int first, int end, long startNs, long rate) {
@@ -119,19 +121,28 @@ public final class FixedRate {
         var properties = connection();
         properties.put("group.id", topic);
         properties.put("auto.offset.reset", "earliest");
+        for (var key : List.of("fetch.max.bytes", "max.partition.fetch.bytes")) {
+            properties.put(key, System.getProperty(key));
+        }
         var bytes = new ByteArrayDeserializer();
-        return new KafkaConsumer<>(properties, bytes, bytes);
+        var consumer = new KafkaConsumer<>(properties, bytes, bytes);
+        addMetrics(consumer.metrics(), "consumer-fetch-manager-metrics");
+        return consumer;
     }
 
     private void addProducer() throws Exception {
         var producer = producer();
         producer.partitionsFor(topic);
-        producer.metrics().forEach((key, metric) -> {
-            if (key.group().equals("producer-metrics")) {
+        addMetrics(producer.metrics(), "producer-metrics");
+        producers.add(producer);
+    }
+
+    private void addMetrics(Map<MetricName, ? extends Metric> all, String group) {
+        all.forEach((key, metric) -> {
+            if (key.group().equals(group)) {
                 metrics.computeIfAbsent(key.name(), name -> new ArrayList<>()).add(metric);
             }
         });
-        producers.add(producer);
     }
 
     private void run() throws Exception {
@@ -286,8 +297,11 @@ public final class FixedRate {
         // This total includes Metadata requests, of which a producer sends one in five minutes.
         long requestsBefore = requests;
         requests = (long) metric("response-total").sum();
+        long fetchesBefore = fetches;
+        fetches = (long) metric("fetch-total").sum();
         return "{\"sent\":" + take(sent) + ",\"published\":" + take(published)
             + ",\"received\":" + take(received) + ",\"requests\":" + (requests - requestsBefore)
+            + ",\"fetches\":" + (fetches - fetchesBefore)
             + ",\"gc_ms\":" + (collectedMs - collectedMsBefore)
             + ",\"queue_ms\":" + json(metric("record-queue-time-avg").average())
             + ",\"request_ms\":" + json(metric("request-latency-avg").average())
@@ -303,7 +317,7 @@ public final class FixedRate {
         return pairs.toString();
     }
 
-    /** Returns a metric of each producer that has had samples for it. */
+    /** Returns a metric of each client that has had samples for it. */
     private DoubleStream metric(String name) {
         var values = metrics.get(name).stream().mapToDouble(it -> (Double) it.metricValue());
         return values.filter(Double::isFinite);

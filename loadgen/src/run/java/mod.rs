@@ -23,18 +23,16 @@ pub use report::JavaReport;
 
 use crate::base::interrupt::is_interrupted;
 use crate::base::security::ClientProperties;
-use crate::brokers::{KAFKA_VERSION, child_command, kafka_jars};
+use crate::brokers::{KAFKA_VERSION, child_command, client_jars, kafka_jars};
 use crate::run::observer::{Observation, RunObserver};
 use crate::run::timeline::interval_of;
-use crate::workload::presets::is_java_preset;
+use crate::workload::settings::{JavaClient, Settings};
 use protocol::Output;
 
 const SOURCE: &str = include_str!("FixedRate.java");
-/// The JVM is new in every run and may share its cores with the broker, so it does no work in the
-/// background. The optimizing compiler would be busy for most of a run, while the first tier is
-/// done in seconds. The serial collector has no threads, and the heap is mapped before the run.
-const JAVA_FLAGS: [&str; 6] = [
-    "-XX:TieredStopAtLevel=1",
+/// The JVM may share its cores with the broker, so it gets the collector that has no threads, and
+/// maps its heap before the run. Its compilers are the default ones, as in users' programs.
+const JAVA_FLAGS: [&str; 5] = [
     "-XX:+UseSerialGC",
     "-Xms384m",
     "-Xmx2g",
@@ -45,7 +43,7 @@ const JAVA_FLAGS: [&str; 6] = [
 /// A client that runs in a process of its own.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Client<'a> {
-    Java,
+    Java(JavaClient),
     /// A program that follows [`protocol`].
     Program(&'a Path),
 }
@@ -60,9 +58,9 @@ pub fn parse_program(text: &str) -> Result<PathBuf, String> {
 }
 
 impl<'a> Client<'a> {
-    /// Returns the client for a preset, or `None` for loadgen's own. `program` overrides either.
-    pub fn select(preset: &str, program: Option<&'a Path>) -> Option<Self> {
-        let java = is_java_preset(preset).then_some(Self::Java);
+    /// Returns the client for a load, or `None` for loadgen's own. `program` overrides either.
+    pub fn select(settings: &Settings, program: Option<&'a Path>) -> Option<Self> {
+        let java = settings.java_client.map(Self::Java);
         program.map(Self::Program).or(java)
     }
 
@@ -85,7 +83,7 @@ impl<'a> Client<'a> {
         let nodes = created.map_err(|it| it.to_string())?;
         observer.plan(plan);
         let ran = match self {
-            Self::Java => run_java(&arguments, &mut observer),
+            Self::Java(release) => run_java(release, &arguments, &mut observer),
             Self::Program(path) => run(child_command(path).args(&arguments), &mut observer)
                 .map_err(|error| format!("the client {} failed: {error}", path.display())),
         };
@@ -97,9 +95,9 @@ impl<'a> Client<'a> {
         observer.replace_client(output.client);
         let mut observation = observer.finish(&outcome);
         observation.is_other_client = true;
-        if self == Self::Java && outcome.holds() {
+        if matches!(self, Self::Java(_)) && outcome.holds() {
             let interval = interval_of(plan.length).as_secs() as usize;
-            observation.java = Some(JavaReport::new(&output.seconds, interval));
+            observation.java = Some(JavaReport::new(&output, interval));
         }
         Ok((observation, outcome))
     }
@@ -122,14 +120,22 @@ fn deviations(plan: &Plan) -> Vec<&'static str> {
     all.iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
-fn run_java(arguments: &[String], observer: &mut RunObserver<'_>) -> Result<Output, String> {
+fn run_java(
+    release: JavaClient,
+    arguments: &[String],
+    observer: &mut RunObserver<'_>,
+) -> Result<Output, String> {
+    let jars = match release {
+        JavaClient::Current => kafka_jars(KAFKA_VERSION)?,
+        JavaClient::OpenMessaging => client_jars("3.6.1")?,
+    };
     let scratch = TempDir::with_prefix("loadgen-").map_err(|error| error.to_string())?;
     let source = scratch.path().join("client.java");
     let mut command = child_command("java");
     command
         .args(JAVA_FLAGS)
         .arg("-cp")
-        .arg(kafka_jars(KAFKA_VERSION)?.join("*"))
+        .arg(jars.join("*"))
         .arg(&source)
         .args(arguments);
     fs::write(&source, SOURCE).map_err(|error| format!("{}: {error}", source.display()))?;

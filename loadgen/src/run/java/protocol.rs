@@ -17,6 +17,8 @@ use thalweg_load::{
 
 use thalweg_load::process::ProcessSample;
 
+use crate::run::observer::JvmSample;
+
 /// One line of the client's output.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -41,7 +43,9 @@ pub struct Sample {
     pub received: Vec<(u64, u64)>,
     /// The number of Produce requests that were answered.
     requests: u64,
-    /// Only the Java client reports this field and the following ones.
+    /// The same for Fetch. Only the Java client reports this field and the following ones.
+    #[serde(default)]
+    fetches: u64,
     #[serde(default)]
     pub gc_ms: f64,
     /// The producers' own metrics. They have no value in a second without requests.
@@ -58,6 +62,8 @@ pub struct Output {
     verdict: Option<Verdict>,
     /// The client's resource usage at the start and the end of the measurement.
     pub client: [Option<ProcessSample>; 2],
+    /// The same for its JIT compiler, if it is a JVM.
+    jvm: [Option<JvmSample>; 2],
 }
 
 /// Returns the program's arguments. `properties` is a file with the settings for TLS and SASL.
@@ -96,6 +102,8 @@ pub fn arguments(plan: &Plan, properties: Option<&Path>) -> Result<Vec<String>, 
         format!("enable.idempotence={is_idempotent}"),
         format!("linger.ms={}", plan.linger.as_millis()),
         format!("batch.size={}", plan.batch_bytes.0),
+        format!("fetch.max.bytes={}", plan.fetch_bytes.0),
+        format!("max.partition.fetch.bytes={}", plan.fetch_partition_bytes.0),
     ];
     arguments.extend(properties.map(|it| format!("command.config={}", it.display())));
     Ok(arguments)
@@ -106,6 +114,7 @@ impl Output {
         match event {
             Event::Begin => {
                 self.client[0] = ProcessSample::of(pid);
+                self.jvm[0] = JvmSample::of(&[pid]);
                 observer.measuring_begins();
             }
             Event::Second(sample) => {
@@ -116,11 +125,18 @@ impl Output {
             }
             Event::End => {
                 self.client[1] = ProcessSample::of(pid);
+                self.jvm[1] = JvmSample::of(&[pid]);
                 observer.measuring_ends();
             }
             Event::Rest(sample) => self.rest = sample,
             Event::Verdict(verdict) => self.verdict = Some(verdict),
         }
+    }
+
+    /// Returns the JIT compiler's share of the client's CPU time in the measurement.
+    pub fn compiler_share(&self) -> Option<f64> {
+        let [before, after] = &self.jvm;
+        after.as_ref()?.compiler_share_since(before.as_ref()?)
     }
 
     pub fn outcome(&self, plan: &Plan) -> Result<Outcome, String> {
@@ -157,7 +173,10 @@ impl Output {
             slips,
             ..side(|it| &it.published)
         };
-        let consumed = side(|it| &it.received);
+        let consumed = Side {
+            requests: self.seconds.iter().map(|it| it.fetches).sum(),
+            ..side(|it| &it.received)
+        };
         // If only the consumer falls behind, the end-to-end latency is still that of a queue.
         let kept = produced.records.min(consumed.records);
         Ok(Outcome {

@@ -5,12 +5,14 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{Sample, histogram};
+use super::protocol::{Output, Sample, histogram};
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct JavaReport {
     pub whole: ClientTimes,
     pub intervals: Vec<ClientTimes>,
+    /// The JIT compiler's share of the client's CPU time, which is small once the client is warm.
+    pub compiler_share: Option<f64>,
 }
 
 /// The times of a part of the run, in milliseconds.
@@ -34,11 +36,13 @@ pub struct ClientTimes {
 }
 
 impl JavaReport {
-    pub(super) fn new(seconds: &[Sample], interval: usize) -> Self {
+    pub(super) fn new(output: &Output, interval: usize) -> Self {
+        let seconds = &output.seconds;
         let times = |(at, part): (usize, &[Sample])| ClientTimes::new(at * interval, part);
         Self {
             whole: ClientTimes::new(0, seconds),
             intervals: seconds.chunks(interval).enumerate().map(times).collect(),
+            compiler_share: output.compiler_share(),
         }
     }
 

@@ -19,7 +19,8 @@ fn plan() -> Plan {
 /// Returns a sample in which `records` were sent in requests of ten, and all had one latency.
 fn sample(records: u64, ns: u64) -> Value {
     let pairs = vec![(ns, 1); records as usize];
-    json!({ "sent": pairs, "published": pairs, "received": pairs, "requests": records / 10 })
+    json!({ "sent": pairs, "published": pairs, "received": pairs, "requests": records / 10,
+            "fetches": records / 25 })
 }
 
 /// Returns the results of two good seconds, followed by the second `last` and by `rest`.
@@ -59,6 +60,15 @@ fn a_stall_at_the_end_lowers_the_rate_and_counts_as_latency() {
     assert_eq!(report.timeline.p99_us.len(), 2);
     assert!(outcome.produced.latencies.value_at_quantile(0.99) >= 5_000 * MS);
     assert_eq!(outcome.produced.requests, 20);
+}
+
+#[test]
+fn the_report_has_the_clients_requests_per_second() {
+    let (report, _) = results(&sample(100, MS), &sample(50, MS), 0);
+
+    let table = report.table();
+
+    assert!(table.contains("10 Produce and 4 Fetch a second"), "{table}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ const STEAL_FIELD: usize = 7;
 /// The positions of idle time and of the wait for I/O, during which a CPU is idle too.
 const IDLE_FIELDS: [usize; 2] = [3, 4];
 
-/// The CPU time of a broker's JVMs since their start, in clock ticks.
+/// The CPU time of some JVMs since their start, in clock ticks.
 #[derive(Clone, Debug)]
 pub struct JvmSample {
     total: u64,

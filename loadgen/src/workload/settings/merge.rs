@@ -35,7 +35,7 @@ impl Settings {
             payloads keys compression batch_bytes linger_ms request_batches batching producers
             consumers groups group_protocol assign fan_out rejoin_every load backlog lead idle pin
             in_flight acks idempotent transaction_every abort_every rate burst_every burst_spread
-            warm_up seconds records replay fill fetch_bytes fetch_partition_bytes seed
+            warm_up seconds records replay fill fetch_bytes fetch_partition_bytes seed java_client
         );
         merged
     }
