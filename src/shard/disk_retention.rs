@@ -138,6 +138,12 @@ impl Shard {
     }
 
     fn report_disk(&mut self, time: RetentionTime) {
+        // A new journal in a cluster does not sort until the tick after its node has registered.
+        // Its report would count the space that sorting frees as used, and all replicas would lose
+        // records to make that space.
+        if !self.replicas.journal.has_format_of_sorting() {
+            self.survey_for_sorting();
+        }
         let duplicates = self.duplicate_bytes();
         let (journal, survey) = (&mut self.replicas.journal, &mut self.disk_retention.survey);
         survey.advance(&self.replicas.partitions, journal, time);

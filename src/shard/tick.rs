@@ -36,6 +36,14 @@ fn checked_per_tick(partitions: usize, round: Span) -> usize {
 }
 
 impl Shard {
+    /// Gives the journal the sorter's present settings, with which it selects segments.
+    pub(super) fn survey_for_sorting(&mut self) {
+        let broker = self.metadata.broker_config(&self.config);
+        let (journal, is_registered) = (&self.replicas.journal, self.metadata.is_current);
+        let sorting = crate::config::sort_settings(broker, journal, is_registered);
+        self.replicas.journal.sort(sorting, self.turn.now);
+    }
+
     pub(super) fn tick(&mut self) {
         if self.lifecycle.stopping.is_some() || self.replicas.has_failed() {
             return;
@@ -59,10 +67,8 @@ impl Shard {
         self.copy_registered_pauses();
         self.follow_offsets_retention();
         self.store_history_position();
+        self.survey_for_sorting();
         let broker = self.metadata.broker_config(&self.config);
-        let (journal, is_registered) = (&self.replicas.journal, self.metadata.is_current);
-        let sorting = crate::config::sort_settings(broker, journal, is_registered);
-        self.replicas.journal.sort(sorting, self.turn.now);
         (self.replicas.journal).limit_flushes(crate::config::flush_budget(broker));
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(cluster) = &mut self.cluster {

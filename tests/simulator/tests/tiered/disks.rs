@@ -380,7 +380,9 @@ fn a_copy_that_leaves_many_small_sorted_files_does_not_keep_its_disk_above_the_m
     (scenario.value_bytes, scenario.percent) = (100, 50);
     scenario.small_limits = &[Limit::CatchUpReads, Limit::CatchUpWindow];
 
-    Run::start(54, scenario).run();
+    for seed in [54, 58] {
+        Run::start(seed, scenario.clone()).run();
+    }
 }
 
 #[test]
