@@ -218,6 +218,12 @@ impl Start<'_> {
             });
             missing.extend(lost.map(|value| it.missing(value)));
         }
+        // A listener without its client certificates also lacks a login. The waiver of logins would
+        // take those of the other listeners too, so it is not offered for that.
+        let has_logins = self.listeners.iter().any(|name| self.has_login(name));
+        if has_logins && missing.iter().any(|it| it.key == CLIENT_AUTH) {
+            missing.retain(|it| it.key != LOGINS);
+        }
         match missing.is_empty() {
             true => Ok(()),
             false => Err(refusal(&missing, is_new.then_some(self.node))),
