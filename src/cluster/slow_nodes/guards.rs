@@ -88,9 +88,12 @@ fn paused(node: &Evidence<'_>) -> Option<Verdict> {
 }
 
 /// A disk with more work than the others has a longer queue. That explains all but a long stall.
+/// A replay explains that too, because a write waits behind all reads that are in flight.
 fn busy_disk(node: &Evidence<'_>) -> Option<Verdict> {
     let longest_ms = node.own.longest_write_ms;
-    let stalls = longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms);
+    let is_replayed = node.highest(|it| it.read_rate) > node.highest(|it| it.write_rate);
+    let stalls =
+        longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms) && !is_replayed;
     let late_ms = node.witnessed(|it| it.late_ms).max(node.own.late_ms);
     if !has_slowest_disk(node) || stalls {
         None

@@ -131,3 +131,8 @@ fn unequal_load(seed: u64) {
 fn no_load_on_equal_machines_names_a_node() {
     check_seeds(8, unequal_load);
 }
+
+#[test]
+fn a_replay_that_delays_writes_for_half_a_second_names_no_node() {
+    unequal_load(1_261_003);
+}
