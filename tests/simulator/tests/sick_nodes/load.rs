@@ -23,6 +23,9 @@ pub struct Producer {
     pub bytes: usize,
     /// The time between records, or `None` to keep `IN_FLIGHT_MAX` in flight.
     pub interval: Option<Span>,
+    /// The most requests that it has in flight after an error, until one succeeds.
+    pub retries_in_flight_max: usize,
+    is_retrying: bool,
     next: Ticks,
     unsent: VecDeque<Record>,
     retry_at: Ticks,
@@ -52,6 +55,8 @@ impl Producer {
             acks: -1,
             bytes,
             interval,
+            retries_in_flight_max: usize::MAX,
+            is_retrying: false,
             next: now,
             unsent: VecDeque::new(),
             retry_at: now,
@@ -77,6 +82,7 @@ impl Producer {
                 self.reconnect(cluster);
                 break;
             }
+            self.is_retrying = false;
             self.in_flight.pop_front();
             self.acked.insert(record, now.since(record));
         }
@@ -100,7 +106,9 @@ impl Producer {
         let Some(leader) = leader.filter(|_| now >= self.retry_at) else {
             return;
         };
-        while let Some(record) = self.unsent.front().copied() {
+        while let Some(record) = self.unsent.front().copied()
+            && !(self.is_retrying && self.in_flight.len() >= self.retries_in_flight_max)
+        {
             let mut value = self.label(record);
             value.resize(self.bytes, b'.');
             let request = produce_of(TOPIC, self.partition, self.acks, batch_of(&value));
@@ -125,6 +133,7 @@ impl Producer {
             .for_each(|it| cluster.disconnect(it));
         (self.in_flight.drain(..).rev()).for_each(|it| self.unsent.push_front(it.0));
         self.retry_at = cluster.net.now() + RETRY_WAIT;
+        self.is_retrying = true;
     }
 
     /// Returns the acknowledged records that a node's disk would lack after a power cut.

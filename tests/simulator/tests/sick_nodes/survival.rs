@@ -55,7 +55,7 @@ impl Load {
 
     /// Returns whether every producer gets an acknowledgement within `OUTAGE_MAX`.
     fn do_writes_resume(&mut self) -> bool {
-        // A producer sends its whole queue again after each error, which is slow to simulate.
+        // An outage at the full rate would queue more records than a slow node can take in time.
         (self.producers.iter_mut()).for_each(|it| it.interval = Some(Span::seconds(1)));
         let (before, end) = (self.ack_counts(), self.now() + OUTAGE_MAX);
         while self.now() < end {
@@ -84,6 +84,8 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Outcome {
     );
     println!("node {failed}: {fault:?}");
     let load = &mut run.load;
+    // Sending the whole queue again after each error would take most of the simulation's time.
+    (load.producers.iter_mut()).for_each(|it| it.retries_in_flight_max = 5);
     let mut others = (0..load.cluster.nodes).filter(|it| ![sick, failed].contains(it));
     load.observer = others.next().unwrap_or(sick);
     match fault {
