@@ -23,6 +23,9 @@ const PARTITIONS: u32 = 400;
 const TOPICS_PER_REQUEST: usize = 10;
 /// The longest that a new node may take to get its share.
 const BALANCE_TIMEOUT: Span = Span::seconds(300);
+/// The metadata changes of a failover: a new epoch, the fence, and one from each node that shares a
+/// replica set with the failed one. There are ten of those, however large the cluster is.
+const FAILOVER_CHANGES_MAX: u64 = 12;
 /// The simulated time between two reports. With hundreds of nodes it takes minutes.
 const PROGRESS_INTERVAL: Span = Span::seconds(5);
 /// The longest that a shard waits for its core while the cluster balances. A turn then handles many
@@ -354,6 +357,7 @@ fn no_cost_of_a_running_cluster_grows_faster_than_its_size() {
     for figures in &all {
         assert_eq!(figures.connections_per_node, 2 * (figures.nodes - 1));
         assert!(figures.costs["failover"].simulated < Span::millis(500));
+        assert!(figures.costs["failover"].changes <= FAILOVER_CHANGES_MAX);
         // A topic lists the sets that its partitions take in turns. The list grows with the cluster
         // until each partition has an entry, so small clusters stay well below this bound.
         let bytes_per_node = figures.metadata_bytes / figures.nodes;
@@ -365,11 +369,15 @@ fn no_cost_of_a_running_cluster_grows_faster_than_its_size() {
             let limit = of(small) * (large.nodes - 1) * 5 / (4 * (small.nodes - 1));
             assert!(of(large) <= limit, "{what}: {} -> {}", of(small), of(large));
         };
-        for phase in ["start", "create topics", "failover", "return"] {
+        for phase in ["start", "create topics", "return"] {
             check(phase, &|it| it.costs[phase].changes);
         }
-        for phase in ["idle", "failover", "return"] {
+        for phase in ["idle", "return"] {
             check(phase, &|it| it.costs[phase].controller.events);
         }
+        // A cluster of eight has only seven other nodes, and so stays below the limit of changes.
+        check("failover", &|it| {
+            it.costs["failover"].controller.events / it.costs["failover"].changes
+        });
     }
 }
