@@ -83,7 +83,12 @@ async function main(thalweg, folder, file) {
 }
 
 // Exiting stops the nodes and the clients.
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
+for (const signal of ["SIGINT", "SIGTERM"]) {
+  process.on(signal, () => {
+    console.error(`stopped by ${signal} after ${process.uptime().toFixed(0)} s`);
+    process.exit(1);
+  });
+}
 main(...process.argv.slice(2)).then(
   () => process.exit(0),
   (error) => {

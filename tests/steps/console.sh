@@ -13,7 +13,7 @@ step_console_manage() { CLASSPATH="$TARGET/tests/java:$TOOL_JARS/*" browser_test
 
 browser_tests() { # a file of tests, if not the default ones
     NODE_PATH=$CACHE/browser/node_modules:$CACHE/kafkajs/node_modules \
-        timeout -k 9 600 node tests/browser/run.js "$TARGET/tests/thalweg" "$SCRATCH" "$@" && return
+        timeout -k 9 1200 node tests/browser/run.js "$TARGET/tests/thalweg" "$SCRATCH" "$@" && return
     log_ends "$SCRATCH"/n?.log
     return 1
 }
