@@ -91,11 +91,11 @@ fn paused(node: &Evidence<'_>) -> Option<Verdict> {
 /// A replay explains that too, because a write waits behind all reads that are in flight.
 fn busy_disk(node: &Evidence<'_>) -> Option<Verdict> {
     let longest_ms = node.own.longest_write_ms;
-    let is_replayed = node.highest(|it| it.read_rate) > node.highest(|it| it.write_rate);
-    let stalls =
-        longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms) && !is_replayed;
+    let stalls = longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms);
     let late_ms = node.witnessed(|it| it.late_ms).max(node.own.late_ms);
-    if !has_slowest_disk(node) || stalls {
+    if has_slowest_disk(node) && serves_replay(node) {
+        Some(well("its disk is slow, but serves a replay"))
+    } else if !has_slowest_disk(node) || stalls {
         None
     } else if writes_heavily(node) || has_busiest_disk(node) {
         Some(well("its disk is slow, but has a heavy load"))
@@ -174,6 +174,12 @@ fn has_busiest_disk(node: &Evidence<'_>) -> bool {
     let has_queue = |it: &Received| it.report.disk_delay >= DISK_DELAY_MIN;
     (node.highest(|it| it.read_rate) > 0 || node.compared().any(has_queue))
         && node.compared().all(|it| work(&it.report) < highest - lead)
+}
+
+/// Returns whether the disk mostly reads, and reads clearly more than any other.
+fn serves_replay(node: &Evidence<'_>) -> bool {
+    let read = node.highest(|it| it.read_rate);
+    read > node.own.write_rate && (node.compared()).all(|it| it.report.read_rate < read - read / 8)
 }
 
 /// Returns whether the node sends or receives at least `rate_min`, and no other has shown that an

@@ -112,6 +112,8 @@ fn unequal_load(seed: u64) {
     // The narrowest interface still carries a node that leads all partitions.
     let rate = (run.load.producers.len() as u64 + 1) * RATE * pick(&mut run.random, &[3, 5, 10]);
     println!("{activity:?}");
+    // Two nodes take no writes while their controller is down.
+    (run.load.producers.iter_mut()).for_each(|it| it.retries_in_flight_max = 5);
     if !matches!(activity, ReplayFromDisk) {
         run.limit_interfaces(rate);
     }
@@ -134,5 +136,6 @@ fn no_load_on_equal_machines_names_a_node() {
 
 #[test]
 fn a_replay_that_delays_writes_for_half_a_second_names_no_node() {
-    unequal_load(1_261_003);
+    // In the second, the reports still have the equal rates of the writes before the replay.
+    [1_261_003, 1_261_115].into_iter().for_each(unequal_load);
 }
