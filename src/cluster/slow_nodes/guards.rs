@@ -178,7 +178,7 @@ fn has_busiest_disk(node: &Evidence<'_>) -> bool {
 
 /// Returns whether the disk mostly reads, and reads clearly more than any other.
 fn serves_replay(node: &Evidence<'_>) -> bool {
-    let read = node.highest(|it| it.read_rate);
+    let read = node.own.read_rate;
     read > node.own.write_rate && (node.compared()).all(|it| it.report.read_rate < read - read / 8)
 }
 

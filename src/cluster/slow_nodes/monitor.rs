@@ -242,10 +242,13 @@ impl LatencyMonitor {
                 if rate < RATE_MIN { 0 } else { rate }
             };
             report.write_rate = rate(|it| it.written);
-            report.read_rate = rate(|it| it.read);
             report.send_rate = rate(|it| it.sent);
             report.receive_rate = rate(|it| it.received);
         }
+        let read = self.buckets.iter().map(|it| it.totals_at_start.read);
+        let read_at_end = read.clone().skip(1).chain([self.totals.read]);
+        let read_rates = read.zip(read_at_end).map(|(start, end)| end - start);
+        report.read_rate = read_rates.filter(|it| *it >= RATE_MIN).max().unwrap_or(0);
         for (node, history) in &self.peers {
             if history.flapped_at.is_some_and(|at| now.since(at) < WINDOW) {
                 report.peers.entry(*node).or_default().flaps = true;

@@ -54,9 +54,11 @@ pub struct LatencyReport {
     pub(super) retransmitting_ms: u64,
     /// The rates of `ByteTotals` in the last two or three seconds, in bytes a second.
     pub(super) write_rate: u64,
-    pub(super) read_rate: u64,
     pub(super) send_rate: u64,
     pub(super) receive_rate: u64,
+    /// The most that it has read in one second. The delays of a replay stay in the report for a
+    /// whole `WINDOW`, so their explanation must too.
+    pub(super) read_rate: u64,
 }
 
 impl LatencyReport {

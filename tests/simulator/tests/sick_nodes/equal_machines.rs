@@ -136,6 +136,9 @@ fn no_load_on_equal_machines_names_a_node() {
 
 #[test]
 fn a_replay_that_delays_writes_for_half_a_second_names_no_node() {
-    // In the second, the reports still have the equal rates of the writes before the replay.
-    [1_261_003, 1_261_115].into_iter().for_each(unequal_load);
+    // In the second, the reports still have the equal rates of the writes before the replay. In the
+    // third, the node is briefly late again 7 s after the replay.
+    for seed in [1_261_003, 1_261_115, 1_261_051] {
+        unequal_load(seed);
+    }
 }
