@@ -6,6 +6,8 @@
 use super::load::Load;
 use super::run::{Run, check_seeds};
 use simulator::cluster::random::scenario::pick;
+use simulator::cluster::sickness::Sickness;
+use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::plant::plant;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
@@ -47,6 +49,11 @@ impl Load {
             missing.sort_unstable();
             (missing.chunk_by(Ticks::eq)).any(|lacking| lacking.len() + 1 >= replicas.len())
         })
+    }
+
+    fn longest_latency_since(&self, since: Ticks) -> Span {
+        let acked = self.producers.iter().flat_map(|it| it.acked.range(since..));
+        acked.map(|it| *it.1).max().unwrap_or_default()
     }
 
     fn ack_counts(&self) -> Vec<usize> {
@@ -93,10 +100,15 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Outcome {
         Fault::Stop => load.cluster.stop(failed),
         Fault::Isolation => load.cluster.isolate(failed),
     }
-    let mut has_single_copy = false;
+    let (mut has_single_copy, failed_at) = (false, load.now());
     for _ in 0..3 {
         load.run_for(Span::seconds(1));
         has_single_copy |= is_flushed && load.has_single_copy();
+    }
+    // Lost packets stall a follower at random times, which differ between the two runs. One that is
+    // silent for the whole timeout leaves the ISR without a demotion too.
+    if demotes && matches!(sickness, Sickness::Lossy(_)) && has_single_copy {
+        has_single_copy = load.longest_latency_since(failed_at) < FOLLOWER_TIMEOUT;
     }
     if matches!(fault, Fault::Stop) {
         load.until("it exits", Span::seconds(30), |it| {
