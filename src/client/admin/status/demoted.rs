@@ -21,7 +21,9 @@ const MEANING: &str = "A demoted node hands over its leaderships, and goes on co
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeptOut {
     pub partitions: usize,
-    /// The broker ids of their leaders.
+    /// The partitions that have since lost another replica, and whose commits wait for this one.
+    pub awaited: usize,
+    /// The broker ids of the leaders of both kinds.
     pub leaders: BTreeSet<i32>,
 }
 
@@ -45,8 +47,29 @@ impl Status {
         minimum: usize,
         partition: &MetadataResponsePartition,
     ) -> Vec<i32> {
+        match partition.isr_nodes.len() >= others_needed(minimum) {
+            true => self.demoted_outside_isr(partition),
+            false => Vec::new(),
+        }
+    }
+
+    /// Returns the demoted replicas that a partition's commits wait for, because its ISR has become
+    /// too small since they left it. That happens even if `minimum` is 1.
+    pub(super) fn awaited_by(
+        &self,
+        minimum: usize,
+        partition: &MetadataResponsePartition,
+    ) -> Vec<i32> {
+        let was_kept_out = partition.replica_nodes.len() > others_needed(minimum);
+        match was_kept_out && partition.isr_nodes.len() < others_needed(minimum) {
+            true => self.demoted_outside_isr(partition),
+            false => Vec::new(),
+        }
+    }
+
+    fn demoted_outside_isr(&self, partition: &MetadataResponsePartition) -> Vec<i32> {
         let isr = &partition.isr_nodes;
-        if partition.leader_id.0 < 0 || isr.len() < others_needed(minimum) {
+        if partition.leader_id.0 < 0 {
             return Vec::new();
         }
         let outside = partition
@@ -82,7 +105,12 @@ impl Status {
 
     /// Returns the sentences that say what a node's demotion means, and what follows from it.
     pub(super) fn explain_demotion(&self, node: &Node) -> String {
-        let count = node.kept_out.partitions;
+        let KeptOut {
+            partitions,
+            awaited,
+            ..
+        } = node.kept_out;
+        let count = partitions + awaited;
         if count == 0 {
             return MEANING.to_owned();
         }
@@ -104,7 +132,11 @@ impl Status {
         } else {
             "partitions"
         };
-        format!("{MEANING} That is why it is outside the ISR of {count} {noun}. {lag}")
+        let waits = match awaited {
+            0 => String::new(),
+            _ => format!(" Writes with acks=all to {awaited} of them wait for that."),
+        };
+        format!("{MEANING} That is why it is outside the ISR of {count} {noun}. {lag}{waits}")
     }
 }
 
@@ -185,6 +217,24 @@ mod tests {
         ] {
             assert!(status.problems().contains(&lacking), "{status}");
             assert!(!status.is_healthy_apart_from_slow_nodes(), "{status}");
+        }
+    }
+
+    #[test]
+    fn the_lag_and_the_outage_are_shown_when_another_node_has_failed() {
+        for minimum in [1, 2] {
+            let mut status = status_of(&[1, 2, 3], &[1], minimum, 2);
+            let (ms, is_catching_up) = (22_000, true);
+            let lags = FollowerLags([(3, FollowerLag { ms, is_catching_up })].into());
+            status.nodes.get_mut(&1).expect("it exists").follower_lags = Some(lags);
+
+            let (text, json) = (status.to_string(), status.to_json());
+
+            let outage = "partitions that cannot be written with acks=all: 1".to_owned();
+            assert!(status.problems().contains(&outage), "{text}");
+            assert!(text.contains("at least 22 s behind"), "{text}");
+            assert!(text.contains("to 1 of them wait"), "{text}");
+            assert_eq!(json["nodes"][2]["demoted_lag_ms"], 22_000);
         }
     }
 

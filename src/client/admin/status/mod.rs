@@ -346,7 +346,8 @@ impl Status {
         let (minimum, leader) = (minimum.min(all), partition.leader_id);
         self.partitions += 1;
         self.under_replicated += usize::from(in_sync < all);
-        self.under_min_isr += usize::from(in_sync < minimum || leader.0 < 0);
+        let awaited = self.awaited_by(minimum, partition);
+        self.under_min_isr += usize::from(in_sync < minimum || leader.0 < 0 || !awaited.is_empty());
         let has_successor = partition.isr_nodes.iter().any(|id| {
             let node = self.nodes.get(&id.0).filter(|_| *id != leader);
             node.is_some_and(|it| it.is_up && it.condition.demoted_by.is_none())
@@ -363,8 +364,9 @@ impl Status {
             node.in_sync += usize::from(is_in_sync);
             node.leads += usize::from(leader == *id);
             node.transferable += usize::from(leader == *id && has_successor);
-            if kept_out.contains(&id.0) {
-                node.kept_out.partitions += 1;
+            node.kept_out.partitions += usize::from(kept_out.contains(&id.0));
+            node.kept_out.awaited += usize::from(awaited.contains(&id.0));
+            if kept_out.contains(&id.0) || awaited.contains(&id.0) {
                 node.kept_out.leaders.insert(leader.0);
             }
             node.needed_by += usize::from(is_in_sync && needs_whole_isr && kept_out.is_empty());
