@@ -193,8 +193,9 @@ pub enum Cluster {
     Recover(Recover),
     /// Move a node's leaderships away and take it out of the ISRs; it keeps its replicas.
     ///
-    /// No record is lost. The node goes on copying, and is in the ISR only where a partition needs
-    /// it for min.insync.replicas. That lasts until 'cluster promote', also after a restart.
+    /// No record is lost. The node goes on copying, and stays in each ISR that would otherwise have
+    /// fewer than two replicas, or than min.insync.replicas. That lasts until 'cluster promote',
+    /// also after a restart.
     #[command(after_help = "Example:\n  thalweg cluster demote 3")]
     Demote(Demotion),
     /// End the demotion of a node.

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use serde_json::json;
 
 use super::arguments::Broker;
-use super::{Failure, balance, hint, print_line};
+use super::{Failure, balance, hint};
 use thalweg_base::NodeId;
 use thalweg_client::Connector;
 use thalweg_client::admin::status::Status;
@@ -47,12 +48,14 @@ pub fn demote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> 
              followers have all of its records"
         )));
     }
-    match led {
-        0 => print_line(format_args!("Node {node} is demoted, and leads nothing.")),
-        _ => print_line(format_args!(
+    let text = match led {
+        0 => format!("Node {node} is demoted, and leads nothing."),
+        _ => format!(
             "Node {node} is demoted. It still leads {led} partitions that no other node can lead."
-        )),
-    }?;
+        ),
+    };
+    let id = NodeId(node).broker_id();
+    (options.broker).print(text, json!({ "id": id, "leads": led }))?;
     hint(&format!("'thalweg cluster promote {node}' takes it back."));
     Ok(0)
 }
@@ -64,18 +67,21 @@ pub fn demote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> 
 pub fn promote(options: &Demotion, connector: &Connector) -> Result<u8, Failure> {
     let (node, mut client) = (NodeId(options.node), options.broker.connect(connector)?);
     balance::call(&mut client, BalanceRequest::Promote(node))?;
-    match Status::gather(&mut client)?.slow_cause_of(node.broker_id()) {
-        None => print_line(format_args!(
+    let cause = Status::gather(&mut client)?.slow_cause_of(node.broker_id());
+    let text = match cause {
+        None => format!(
             "Node {} is not demoted now: it may be in the ISRs, and lead. If it is still slow, the \
              controller names it again after 10 s.",
             node.0
-        )),
-        Some(cause) => print_line(format_args!(
+        ),
+        Some(cause) => format!(
             "Node {} is still slow, probably because of its {}. The controller demotes it again \
              unless auto.demote.enable is false.",
             node.0,
             cause.name()
-        )),
-    }?;
+        ),
+    };
+    let json = json!({ "id": node.broker_id(), "slow": cause });
+    options.broker.print(text, json)?;
     Ok(0)
 }
