@@ -65,9 +65,26 @@ impl SlowNodeDetector {
         (self.last).extend(self.recent.back().map(|it| (from, it.clone())));
     }
 
+    /// Notes the promotions. Every node does so, because it may become the controller before one
+    /// has ended.
+    pub fn follow(&mut self, metadata: &Metadata, now: Ticks) {
+        (self.nodes).retain(|node, _| metadata.member(*node).is_some());
+        for (node, _) in metadata.nodes() {
+            let (history, condition) = (
+                self.nodes.entry(node).or_default(),
+                metadata.condition(node),
+            );
+            let was_named = std::mem::replace(&mut history.was_named, condition.slow.is_some());
+            // Unlike a recovery, a promotion leaves no time in the condition.
+            if was_named && condition.slow.is_none() && condition.recovered_at.is_none() {
+                history.promoted_at = Some(now);
+            }
+        }
+    }
+
     pub fn decide(&mut self, metadata: &Metadata, may_demote: bool, now: Now) -> Decisions {
         self.last.retain(|_, it| now.ticks.since(it.at) < WINDOW);
-        (self.nodes).retain(|node, _| metadata.member(*node).is_some());
+        self.follow(metadata, now.ticks);
         let mut decisions = Decisions::default();
         for (node, _) in metadata.nodes() {
             let verdict = self.judge(node, metadata, now.ticks);
@@ -90,12 +107,6 @@ impl SlowNodeDetector {
     /// Applies the rule to one node, and notes since when a named one has been well.
     fn judge(&mut self, node: NodeId, metadata: &Metadata, now: Ticks) -> Verdict {
         let mut history = self.nodes.get(&node).copied().unwrap_or_default();
-        let condition = metadata.condition(node);
-        let is_named = condition.slow.is_some();
-        // Unlike a recovery, a promotion leaves no time in the condition.
-        if history.was_named && !is_named && condition.recovered_at.is_none() {
-            history.promoted_at = Some(now);
-        }
         let is_witness = |other: NodeId| {
             let is_well_again = |it: &History| it.well_since.is_some();
             !metadata.is_slow(other) || self.nodes.get(&other).is_some_and(is_well_again)
@@ -114,9 +125,9 @@ impl SlowNodeDetector {
         });
         // The lack of reports does not show that a node is well.
         let is_observed = fresh.clone().any(|it| it.from == node) && others.count() > 0;
-        let is_well = is_named && verdict.cause.is_none() && is_observed && metadata.is_live(node);
+        let is_well =
+            history.was_named && verdict.cause.is_none() && is_observed && metadata.is_live(node);
         history.well_since = is_well.then(|| history.well_since.unwrap_or(now));
-        history.was_named = is_named;
         self.nodes.insert(node, history);
         verdict
     }

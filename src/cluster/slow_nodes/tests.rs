@@ -323,6 +323,21 @@ fn a_promotion_clears_the_name_and_the_relapses_and_only_later_delays_name_the_n
 }
 
 #[test]
+fn a_promotion_holds_under_another_controller() {
+    let (mut nodes, mut successor) = (Nodes::new(), SlowNodeDetector::default());
+    nodes.run_for(5, slow_disk);
+    let now = Ticks(0) + Span::millis(nodes.ms);
+    successor.follow(&nodes.world.metadata, now);
+    nodes.promote(SICK);
+    successor.follow(&nodes.world.metadata, now);
+
+    nodes.detector = successor;
+
+    let seconds = nodes.seconds_until_change(slow_disk);
+    assert!(matches!(seconds, Some(9..=10)), "{seconds:?}");
+}
+
+#[test]
 fn a_node_that_has_just_become_well_makes_way_for_a_slow_one() {
     let mut nodes = Nodes::new();
     nodes.run_for(5, slow_disk);

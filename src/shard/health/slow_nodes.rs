@@ -90,6 +90,9 @@ impl Shard {
         }
         // Only a report shows that a slow node is well again.
         let is_due = is_news || metadata.nodes().any(|(node, _)| metadata.is_slow(node));
+        if self.metadata.quorum.leader != Some(self.config.node) {
+            state.detector.follow(metadata, now);
+        }
         match self.metadata.quorum.leader {
             Some(leader) if leader == self.config.node => self.detect_slow_nodes(report),
             Some(leader) if is_due => {
