@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn every_key_of_a_workload_file_can_be_varied() {
         let values = [
-            "1", "100", "true", "both", "relaxed", "lz4", "java", "none", "share", "a=b",
+            "1", "100", "true", "both", "relaxed", "lz4", "java", "none", "share", "a=b", "4.4",
         ];
 
         for key in Settings::keys() {

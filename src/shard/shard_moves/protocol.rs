@@ -77,8 +77,8 @@ impl std::fmt::Display for MoveError {
             Self::Stopped => "balancing was turned off, or the topic excluded",
             Self::TooLarge => "the partitions are too large to move together",
             Self::NoSpace => {
-                "the disk of the new shard lacks free space for the copy, beside its reserve and the \
-                 segments that each shard prepares; enlarge it, or lower a retention"
+                "the disk of the new shard lacks free space for the copy, beside its reserve and \
+                 the segments that each shard prepares; enlarge it, or lower a retention"
             }
             Self::AboveMark => {
                 "the new shard is on another disk, which would have to delete records to stay \

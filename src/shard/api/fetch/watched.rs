@@ -138,7 +138,8 @@ impl Shard {
 
 impl Turn {
     /// Ends the watch that a session or a kept fetch has on one partition.
-    pub(super) fn end_watch(&mut self, session: i32, (owner, stream): Location) {
+    pub(super) fn end_watch(&mut self, session: i32, location: Location) {
+        let (owner, stream) = location;
         let stream = Some(stream);
         self.send(owner, Message::EndWatch { session, stream });
     }

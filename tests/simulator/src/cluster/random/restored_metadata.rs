@@ -87,6 +87,8 @@ fn have_shards_stored(cluster: &mut Cluster) -> bool {
 
 /// Boots the node, and returns whether it serves clients or has exited.
 fn starts(cluster: &mut Cluster, has_peer_port: bool) -> bool {
+    // An earlier start without the cluster's keys has left its exit code.
+    cluster.exit_codes.remove(&0);
     if cluster.boot_at(0, 0, has_peer_port).is_err() {
         return false;
     }
