@@ -169,6 +169,21 @@ impl Situation {
         topic.is_some_and(|it| self.state.bindings.contains_key(&it.id))
     }
 
+    /// Fails for a copy that `run` has created, and will bind to its source in the next round.
+    pub fn check_not_unbound(&self, name: &str) -> Result<(), Failure> {
+        let configs = self.target.configs_of(name);
+        let may_be_copy = configs.map_or_else(
+            |it| it.is_retriable(),
+            |it| it.state == MirrorState::Mirroring,
+        );
+        if self.target.topology.topics.contains_key(name) && !self.has_copy(name) && may_be_copy {
+            return Err(Failure::try_again(format!(
+                "the target's topic {name} is no copy yet; `thalweg mirror run` must begin it"
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns whether a topic was copied from this source, which has deleted it since.
     pub fn is_deleted(&self, name: &str) -> bool {
         !self.source.topology.topics.contains_key(name) && self.copy(name).is_ok()
@@ -176,6 +191,7 @@ impl Situation {
 
     pub fn copy(&self, name: &str) -> Result<KnownCopy<'_>, Failure> {
         let id = self.target.topology.topic(name)?.id;
+        self.check_not_unbound(name)?;
         let no_copy = || Failure::failed(format!("the target's topic {name} is no copy"));
         let binding = self.state.bindings.get(&id).ok_or_else(no_copy)?;
         check_owner(binding, &self.source.topology, name)?;

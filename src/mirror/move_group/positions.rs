@@ -25,6 +25,9 @@ pub async fn check(
     // Kafka before 2.5 keeps the offsets of deleted topics, and a standby those of lost ones.
     let from = situation.side(options.origin());
     offsets.retain(|(topic, _), _| from.topology.topics.contains_key(topic));
+    for (topic, _) in offsets.keys() {
+        situation.check_not_unbound(topic)?;
+    }
     check_mirrored(&offsets, |it| {
         !options.only_mirrored && !situation.has_copy(it)
     })?;

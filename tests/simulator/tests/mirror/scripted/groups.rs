@@ -87,6 +87,25 @@ fn offsets_follow_the_source_until_the_group_has_moved() {
 }
 
 #[test]
+fn commands_wait_for_a_copy_that_has_just_been_created() {
+    script(async |it| {
+        it.write(OLD, ORDERS, 5).await;
+        it.commit(OLD, GROUP, (ORDERS, 3)).await;
+        // The first round of `run` leaves this.
+        let configs = [("mirror.state", "mirroring")];
+        it.admin(NEW).create(ORDERS, 2, &configs).await;
+
+        it.check_not_moved(TRY_AGAIN, "is no copy yet").await;
+        check_fails(it.promote(ORDERS).await, TRY_AGAIN, "is no copy yet");
+        let _mirror = it.operator.supervise(false);
+        let moved = it.operator.move_group(GROUP, false).await;
+
+        moved.expect("it waits for the copy");
+        assert_eq!(it.offset(NEW).await, 3);
+    });
+}
+
+#[test]
 fn a_copied_offset_is_not_beyond_the_copy() {
     script(async |it| {
         it.commit(OLD, GROUP, (ORDERS, 7)).await;
