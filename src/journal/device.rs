@@ -4,13 +4,14 @@ use thalweg_base::Ticks;
 
 use super::journal::Journal;
 use super::requests::Reader;
-use super::sharing::writers::WriterCount;
+use super::sharing::writers::{FastestWrite, WriterCount};
 
 impl Journal {
     /// Shares the operations per second and the background I/O of a device among its shards,
     /// which all pass the same number as `device`. Call before the first turn.
     pub fn share_device(&mut self, device: usize) {
         self.writer.pacer.writers = WriterCount::new(self.writer.pool.counters(), device);
+        self.writer.pacer.fastest = FastestWrite::new(self.writer.pool.counters(), device);
         self.writer.scheduler.share_device(device);
     }
 

@@ -1,8 +1,10 @@
-//! Counts how many shards write to a device, so that idle ones get no share of its flushes.
+//! What the shards of a device share about its writes: how fast one can be, and how many shards
+//! write, so that idle ones get no share of its flushes.
 //!
 //! A shard reports a window's groups at its first write in the next window, and reads the sums of
 //! the window before. Each counter has its window's number in the upper half, so none is reset.
 
+use thalweg_base::Span;
 use thalweg_runtime::{SharedCounter, SharedCounters};
 
 const COUNT_BITS: u32 = 32;
@@ -37,6 +39,33 @@ impl WriterCount {
             value.map_or(0, |it| it & COUNT_MASK)
         });
         (sum as f64 / max.max(1) as f64).max(1.0)
+    }
+}
+
+/// The shortest time that a write has taken on a device, without and with a flush.
+///
+/// A shard that starts to write while others keep the device busy may never see a fast write.
+#[derive(Debug, Default)]
+pub struct FastestWrite {
+    /// `i64::MAX` less the nanoseconds, because a counter starts at 0 and can only be raised.
+    inverted: [SharedCounter; 2],
+}
+
+impl FastestWrite {
+    pub fn new(counters: &SharedCounters, device: usize) -> Self {
+        let inverted = [0, 1].map(|it| counters.get("device.fastest_write", 2 * device + it));
+        Self { inverted }
+    }
+
+    /// Notes a write, and returns the shortest time of its kind.
+    #[inline]
+    pub fn note(&self, took: Span, is_flushed: bool) -> Span {
+        let counter = &self.inverted[usize::from(is_flushed)];
+        let fastest = Span((i64::MAX - counter.get()) as u64);
+        if took < fastest {
+            counter.raise_to(i64::MAX - took.0 as i64);
+        }
+        fastest.min(took)
     }
 }
 

@@ -438,9 +438,24 @@ fn an_entry_after_a_pause_is_flushed_at_once_in_spite_of_a_limit() {
 }
 
 #[test]
-fn an_evenly_slow_disk_fails_one_trial_and_then_has_neither_a_limit_nor_stalls() {
+fn an_evenly_slow_disk_has_neither_a_limit_nor_stalls() {
+    for (shards, micros) in [(1, 3_500), (1, 4_500), (2, 6_000), (8, 9_000)] {
+        let mut model = Model::warmed(shards, Device::Even(Span::micros(micros)), Load::Open);
+
+        let paced = model.paced_windows(10);
+
+        // No limit is set without stalls, so there was none while it warmed up either.
+        let stalls = model.shards.iter().map(|it| it.journal.writer.pacer.stalls);
+        assert_eq!((paced, stalls.sum()), (0, 0u64), "{micros} us");
+    }
+}
+
+#[test]
+fn a_disk_that_becomes_evenly_slow_fails_one_trial_and_then_has_neither_a_limit_nor_stalls() {
     for micros in [3_500, 4_500, 6_000, 9_000] {
-        let mut model = Model::warmed(1, Device::Even(Span::micros(micros)), Load::Open);
+        let mut model = Model::warmed(1, Device::Unlimited, Load::Open);
+        model.device = Device::Even(Span::micros(micros));
+        model.run(Load::Open, Span::seconds(3));
         let stalls = |model: &Model| model.shards[0].journal.writer.pacer.stalls;
         let stalls_before = stalls(&model);
 

@@ -14,9 +14,10 @@
 //! fewer records get through. That trial holds only for its load, so a limit that starts to delay a
 //! very different load is dropped too, and learnt again if the stalls return.
 //!
-//! A network volume can take several milliseconds for every write, at any rate. Only the trial
-//! tells it from a throttled device with a standing queue. If the lowest step leaves the stalls,
-//! its mean write time is the device's usual one, and only much slower writes are stalls from then.
+//! A network volume can take several milliseconds for every write, at any rate, while a throttled
+//! device is fast until its budget is spent. So a write has stalled only if it is much slower than
+//! the device's fastest one. If that was an exception, the trial shows it: the mean write time at
+//! the lowest step is then the device's usual one, and takes the place of the fastest.
 //!
 //! Stalls that come at random pass any trial, because they also end at random. So a limit is set or
 //! lowered only if its pause is short compared with the stalls of two windows in a row.
@@ -24,14 +25,14 @@
 //! A fast disk never stalls, but every flush wears it. So the device also has a budget of flushes,
 //! whose limit passes the same trial.
 
-use crate::sharing::writers::WriterCount;
+use crate::sharing::writers::{FastestWrite, WriterCount};
 use thalweg_base::{Span, Ticks};
 
 /// Decisions are made at multiples of this time, from what was seen since the last one.
 const WINDOW: Span = Span::millis(500);
 /// Larger groups are limited by the device's bandwidth. They neither wait nor count as stalls.
 pub const PACED_BYTES_MAX: usize = 64 << 10;
-/// A write has stalled if it took this long, and this multiple of the usual write time.
+/// A write has stalled if it took this long, and this multiple of the fastest or usual time.
 const STALL_MIN: Span = Span::millis(3);
 const STALL_FACTOR_MIN: u64 = 3;
 /// Writes that end within this time of each other have waited for the same stall.
@@ -119,6 +120,7 @@ pub struct Budget {
 #[derive(Debug, Default)]
 pub struct Pacer {
     pub writers: WriterCount,
+    pub fastest: FastestWrite,
     pub budget: Budget,
     limit: Option<Limit>,
     holds_until: Ticks,
@@ -266,7 +268,11 @@ impl Pacer {
             self.window.flushed_writes += 1;
             self.window.flushed_time.0 += took.0;
         }
-        let is_slow = took >= STALL_MIN && took.0 >= STALL_FACTOR_MIN * self.usual_write_time.0;
+        let usual = self
+            .fastest
+            .note(took, is_flushed)
+            .max(self.usual_write_time);
+        let is_slow = took >= STALL_MIN && took.0 >= STALL_FACTOR_MIN * usual.0;
         if is_slow && now >= self.stall_ended + SAME_STALL {
             self.window.stalled.0 += now.since(began.max(self.stall_ended)).0;
             self.stall_ended = now;
