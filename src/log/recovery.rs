@@ -60,6 +60,8 @@ impl Replay for Partitions {
         }
         (self.set_aside.expiring).extend(state.notes.expires.then_some(stream));
         (self.unclean.reconciled).extend(state.notes.reconciled.map(|epoch| (stream, epoch)));
+        self.unclean.unproven.remove(&stream);
+        (self.unclean.unproven).extend(state.notes.is_unproven.then_some(stream));
     }
 
     fn entry(&mut self, head: &EntryHead) {
@@ -204,6 +206,7 @@ impl Snapshots for Partitions {
             is_exact: compacted.is_some_and(|it| it.is_exact),
             expires: self.set_aside.expiring.contains(&stream),
             reconciled: self.unclean.reconciled.get(&stream).copied(),
+            is_unproven: self.unclean.unproven.contains(&stream),
         };
         if let Some(state) = self.damage.rebuilds.get(&stream) {
             // Save the known-good state, with the epochs of the whole log. Its end is stored

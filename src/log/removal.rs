@@ -20,7 +20,8 @@
 //! - A tail that the leader lacks is truncated if the replica has missed no loss and the tail is
 //!   above its high watermark. Otherwise it is set aside, from where the logs diverge.
 //! - The tail of a leader that is replaced while it runs, other than by a planned change, is set
-//!   aside if that leader has acknowledged records with `acks=1`.
+//!   aside if that leader has acknowledged records with `acks=1`. A checkpoint keeps that decision
+//!   over a restart, and it also holds if the replica moves away.
 //! - A compacted log that is fetched again is deleted where the leader has the same offsets and
 //!   leader epochs. Where the leader has a gap, the records repair it or are set aside.
 //! - A replica that has moved away is deleted if it has missed no loss and the partition has a
@@ -66,8 +67,8 @@ pub(super) struct UncleanElections {
     /// The epoch in which a partition of such a set was last reconciled. An idle partition has no
     /// record that would show this.
     pub reconciled: StreamMap<LeaderEpoch>,
-    /// The partitions of each set whose leader cannot prove that their truncation is safe.
-    pub unproven: BTreeMap<SetId, BTreeSet<StreamId>>,
+    /// The partitions whose next leader cannot prove that their truncation is safe.
+    pub unproven: BTreeSet<StreamId>,
 }
 
 impl Partitions {
@@ -84,28 +85,36 @@ impl Partitions {
         self.unclean.epochs.get(&self.set_of(stream)?).copied()
     }
 
-    /// Records the partitions in which the set's leader may have lost committed records, so that
-    /// the next truncation sets them aside.
-    pub fn note_unproven(&mut self, set: SetId, streams: &[StreamId]) {
-        let unproven = self.unclean.unproven.entry(set).or_default();
-        unproven.extend(streams);
+    /// Records the partitions in which the leader may have lost committed records, so that the next
+    /// truncation sets them aside.
+    pub fn note_unproven(&mut self, streams: &[StreamId]) {
+        let present = Vec::from_iter(streams.iter().filter(|it| self.contains(**it)));
+        self.unclean.unproven.extend(present);
     }
 
     /// Has the next truncation of a led set set its records aside, if any were acknowledged before
     /// their commit. Call before the set gets its new leader.
-    pub fn keep_leader_acks(&mut self, set: SetId) {
-        if self.pending.has_leader_acks(set) && !is_planted("a deposed leader discards its tail") {
-            let tails = self.members(set).filter(|it| it.high_watermark < it.end);
-            let streams = Vec::from_iter(tails.map(|it| it.stream));
-            self.note_unproven(set, &streams);
+    pub fn keep_leader_acks(&mut self, journal: &mut Journal, set: SetId) {
+        if !self.pending.has_leader_acks(set) || is_planted("a deposed leader discards its tail") {
+            return;
+        }
+        let tails = self.members(set).filter(|it| it.high_watermark < it.end);
+        let streams = Vec::from_iter(tails.map(|it| it.stream));
+        self.note_unproven(&streams);
+        // An operator may well restart a node whose links have failed.
+        if !is_planted("a restart forgets a deposed leader's tail") {
+            (streams.into_iter()).for_each(|stream| journal.save_state(stream, self));
         }
     }
 
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
-        if self.unclean.unproven.remove(&set).is_some() && self.led.contains(&set) {
-            // It leads again, as after a refused resignation, and may resign with the same tail.
-            self.pending.note_leader_acks(set);
+        for stream in self.unproven_in(set) {
+            self.unclean.unproven.remove(&stream);
+            if self.led.contains(&set) {
+                // It leads again, as after a refused resignation, and may resign with this tail.
+                self.pending.note_leader_acks(set);
+            }
         }
         if !self.set_aside.is_idle() {
             for stream in Vec::from_iter(self.members(set).map(|it| it.stream)) {
@@ -118,14 +127,20 @@ impl Partitions {
         }
     }
 
-    /// Like `note_reconciled`, and stages a checkpoint of each partition for which that is the
-    /// first since an unclean election. After a restart it would seem to have missed the election.
+    fn unproven_in(&self, set: SetId) -> Vec<StreamId> {
+        let unproven = self.unclean.unproven.iter().copied();
+        Vec::from_iter(unproven.filter(|it| self.set_of(*it) == Some(set)))
+    }
+
+    /// Like `note_reconciled`, and stages a checkpoint of each partition that would seem unproven
+    /// after a restart, or to have missed an unclean election.
     pub fn store_reconciled(&mut self, journal: &mut Journal, set: SetId, epoch: LeaderEpoch) {
-        if !self.unclean.epochs.contains_key(&set) {
-            return self.note_reconciled(set, epoch);
+        let mut streams = BTreeSet::from_iter(self.unproven_in(set));
+        if self.unclean.epochs.contains_key(&set) {
+            let has_missed =
+                |it: &&Partition| it.local_start < it.end && self.has_missed_election(it);
+            streams.extend(self.members(set).filter(has_missed).map(|it| it.stream));
         }
-        let has_missed = |it: &&Partition| it.local_start < it.end && self.has_missed_election(it);
-        let streams = Vec::from_iter(self.members(set).filter(has_missed).map(|it| it.stream));
         self.note_reconciled(set, epoch);
         for stream in streams {
             journal.save_state(stream, self);
@@ -170,10 +185,9 @@ impl Partitions {
         // unclean election, those may have been other records than this replica's.
         let expired = if is_clean { start } else { Offset(0) };
         let from = common_end.max(expired).max(partition.local_start);
-        let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
         let is_proven = is_clean
             && from >= partition.high_watermark
-            && unproven.is_none_or(|streams| !streams.contains(&stream));
+            && !self.unclean.unproven.contains(&stream);
         self.check_removal(stream, from, is_proven)?;
         self.truncated += self.truncate_records(journal, slot, (start, end))?;
         let partition = partition_at(&mut self.slots, slot);
@@ -196,7 +210,7 @@ impl Partitions {
     ) -> Result<(), LogError> {
         let slot = self.followed_slot(stream)?;
         let partition = partition_at(&mut self.slots, slot);
-        let from = partition.local_start;
+        let (from, committed) = (partition.local_start, partition.high_watermark);
         let is_proven = match others {
             OtherReplicas::Offline if from < partition.end && !self.set_aside.has_job(stream) => {
                 return Err(LogError::RemovalUnproven);
@@ -206,7 +220,11 @@ impl Partitions {
                 unclean_epoch <= Some(self.last_common_epoch(stream))
             }
         };
-        self.check_removal(stream, from, is_proven)?;
+        if is_proven && self.unclean.unproven.contains(&stream) {
+            self.check_removal(stream, from.max(committed), false)?;
+        } else {
+            self.check_removal(stream, from, is_proven)?;
+        }
         self.truncate_records(journal, slot, (Offset(0), Offset(0)))?;
         Ok(())
     }

@@ -144,7 +144,6 @@ impl Partitions {
         self.lead_set(set, false);
         self.note_replicas(set, false, false);
         self.note_unclean_epoch(set, None);
-        self.unclean.unproven.remove(&set);
         self.pending.forget_set(set);
         self.set_slots.remove(&set);
     }

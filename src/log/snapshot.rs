@@ -33,8 +33,9 @@ const EXACT: LeaderEpoch = LeaderEpoch(i32::MIN + 1);
 const EXPIRES: LeaderEpoch = LeaderEpoch(i32::MIN + 2);
 const RECONCILED: LeaderEpoch = LeaderEpoch(i32::MIN + 3);
 const WRITTEN: LeaderEpoch = LeaderEpoch(i32::MIN + 4);
+const UNPROVEN: LeaderEpoch = LeaderEpoch(i32::MIN + 5);
 /// The number of epochs that the format holds. Older ones are read from the rows (`epoch_scan`).
-const EPOCHS_MAX: usize = u16::MAX as usize - 4;
+const EPOCHS_MAX: usize = u16::MAX as usize - 5;
 
 /// The partition state stored in a snapshot.
 #[derive(Debug, Default)]
@@ -54,8 +55,9 @@ pub(super) struct Notes {
     pub is_exact: bool,
     /// Whether this is a set-aside copy to which retention applies.
     pub expires: bool,
-    /// See `UncleanElections`.
+    /// See `UncleanElections`, also for `is_unproven`.
     pub reconciled: Option<LeaderEpoch>,
+    pub is_unproven: bool,
 }
 
 pub(super) fn encode_compacted(until: Offset, out: &mut Vec<u8>) {
@@ -80,6 +82,7 @@ pub(super) fn encode(
         (EXACT, notes.is_exact.then_some(Offset(0))),
         (EXPIRES, notes.expires.then_some(Offset(0))),
         (RECONCILED, notes.reconciled.map(|it| Offset(it.0.into()))),
+        (UNPROVEN, notes.is_unproven.then_some(Offset(0))),
     ];
     let extra = extra.into_iter().filter_map(|(epoch, value)| {
         let start = value.filter(|_| epoch == FORGOTTEN || !epochs.is_empty())?;
@@ -173,6 +176,7 @@ pub(super) fn decode(mut bytes: &[u8], started: Ticks) -> Option<State> {
             (EXACT, _) => state.notes.is_exact = true,
             (EXPIRES, _) => state.notes.expires = true,
             (RECONCILED, epoch) => state.notes.reconciled = Some(LeaderEpoch(epoch.0 as i32)),
+            (UNPROVEN, _) => state.notes.is_unproven = true,
             (WRITTEN, Offset(pair)) => written.extend([pair as u32, (pair >> 32) as u32]),
             (epoch, start) => state.epochs.note(epoch, start),
         }

@@ -196,6 +196,7 @@ impl Partitions {
         self.compacted.remove(&stream);
         self.damage.formerly_compacted.remove(&stream);
         self.unclean.reconciled.remove(&stream);
+        self.unclean.unproven.remove(&stream);
         self.set_aside.copies.remove(&stream);
         self.set_aside.expiring.remove(&stream);
         self.set_aside.end_job(stream);

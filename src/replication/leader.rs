@@ -61,6 +61,8 @@ pub struct LeaderState {
     pub isolation: Isolation,
     /// Whether this node is demoted.
     pub is_demoted: bool,
+    /// The replicas that the controller has named slow, or that are demoted.
+    pub slow_replicas: Vec<NodeId>,
     /// The demoted replicas that the ISR does not need. They neither join it nor are awaited.
     pub kept_out: Vec<NodeId>,
     pub second_copy: SecondCopy,
@@ -92,6 +94,7 @@ impl LeaderState {
             truncating: BTreeSet::new(),
             isolation: Isolation::default(),
             is_demoted: false,
+            slow_replicas: Vec::new(),
             kept_out: Vec::new(),
             second_copy: SecondCopy::default(),
             reached: BTreeMap::new(),
@@ -153,9 +156,11 @@ impl LeaderState {
 
     /// Returns true if this leader, which is being replaced, must set aside the `acks=1` records
     /// that its successor lacks. It still runs, so Kafka's leader would often have kept the
-    /// partition: it has resigned, was deposed, or was fenced after a short silence.
+    /// partition: it was deposed, or was fenced after a short silence. One that has resigned keeps
+    /// them in any case.
     ///
-    /// After a planned change the successor has all of them. Offline storage cannot write a copy.
+    /// After a planned change the successor has all of them. Offline storage is a failure, for
+    /// which Kafka's leader is replaced too.
     pub fn must_keep_tail(&self, is_storage_offline: bool) -> bool {
         let is_unplanned = !self.has_requested_transfer && !is_storage_offline;
         self.is_disputed() || is_unplanned && !is_planted("only a disputed leader keeps its tail")

@@ -312,19 +312,24 @@ impl Replicator {
         (storage.partitions).note_unclean_epoch(set.id, set.unclean_epoch);
         // A process with another disk may have been elected while this one was cut off.
         let processes = self.process.zip(metadata.member(self.local_node));
-        let leads = set.leader == Some(self.local_node)
-            && !self.resignations.has_stepped_down(set)
+        let is_leader = set.leader == Some(self.local_node);
+        let has_resigned = is_leader && self.resignations.has_stepped_down(set);
+        let leads = is_leader
+            && !has_resigned
             && processes.is_none_or(|(local, registered)| local == registered.process);
         if !leads
             && let Some(Role::Leads(state)) = self.roles.get(&set.id)
-            && state.must_keep_tail(metadata.is_storage_offline(self.local_node, self.shard))
+            && (has_resigned
+                || state.must_keep_tail(metadata.is_storage_offline(self.local_node, self.shard)))
         {
-            storage.partitions.keep_leader_acks(set.id);
+            storage.partitions.keep_leader_acks(storage.journal, set.id);
         }
         self.update_role(set, leads, storage, refused);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
             state.has_partitions = metadata.set_load(set.id) > 0;
             state.is_demoted = metadata.is_demoted(self.local_node);
+            let is_slow = |it: &NodeId| metadata.is_slow(*it) || metadata.is_demoted(*it);
+            state.slow_replicas = set.nodes.iter().copied().filter(is_slow).collect();
             let kept_out = |node: &NodeId| metadata.is_kept_out_of_isr(set, *node);
             state.kept_out = set.nodes.iter().copied().filter(kept_out).collect();
             (state.second_copy).set_followers(metadata.demoted_second_copies(set));
@@ -472,7 +477,7 @@ impl Replicator {
                 let sent_at = RefillStart { version, group };
                 self.truncate_to_leader(from, *set, *epoch, sent_at, ends, storage)?;
             }
-            Frame::Unproven(set, _, streams) => storage.partitions.note_unproven(*set, streams),
+            Frame::Unproven(_, _, streams) => storage.partitions.note_unproven(streams),
             Frame::NeedsSpace(set, epoch, starts) => {
                 self.on_space_request(from, (*set, *epoch), starts, storage);
             }

@@ -114,7 +114,10 @@ impl Replicator {
         }
         // A link that lasts may just be slow. The ISR shrinks by its timeouts if it is not.
         let have_links_failed = links.flatten().all(|it| it.since > since);
-        if have_links_failed || !set.has_min_isr() {
+        // A failed link to a slow node is most likely that node's fault.
+        let has_witness = others.clone().any(|it| !state.slow_replicas.contains(&it))
+            || is_planted("a leader resigns to a slow node");
+        if have_links_failed && has_witness || !set.has_min_isr() {
             let (set, epoch) = (set.id, set.epoch);
             if self.resignations.stepped_down.insert((set, epoch)) {
                 self.resignations.note(now);

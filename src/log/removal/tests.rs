@@ -143,12 +143,47 @@ fn a_tail_from_before_an_unclean_election_is_set_aside_and_a_later_one_is_not() 
 fn records_that_the_leader_may_have_lost_are_set_aside_whatever_the_cleanup_policy() {
     for policy in ["delete", "compact"] {
         let mut world = follower(&[("cleanup.policy", policy)], 5, 0);
-        world.partitions.note_unproven(SET, &[P]);
+        world.partitions.note_unproven(&[P]);
 
         world.truncate_when_proven(0, 0);
 
         assert_eq!(world.copied_offsets(), vec![0..10], "{policy}");
     }
+}
+
+#[test]
+fn the_tail_of_a_replaced_leader_is_set_aside_after_a_restart_unless_it_was_reconciled() {
+    for (is_reconciled, copies) in [(false, 1), (true, 0)] {
+        let mut world = follower(&[], 5, 3);
+        world.partitions.pending.note_leader_acks(SET);
+        world.partitions.keep_leader_acks(&mut world.journal, SET);
+        if is_reconciled {
+            (world.partitions).store_reconciled(&mut world.journal, SET, LeaderEpoch(2));
+        }
+        world.flush();
+
+        world.restart();
+        world.partitions.note_unclean_epoch(SET, None);
+        world.truncate_when_proven(0, 6);
+
+        assert_eq!(world.copied_offsets(), vec![6..10; copies]);
+    }
+}
+
+#[test]
+fn the_tail_of_a_replaced_leader_is_set_aside_if_its_replica_moves_away() {
+    let mut world = follower(&[], 5, 3);
+    world.partitions.pending.note_leader_acks(SET);
+    world.partitions.keep_leader_acks(&mut world.journal, SET);
+
+    world.partitions.give_up([P]);
+    let mut turns = 0..1_000;
+    while world.remove_former(COMPLETE) == 0 {
+        turns.next().expect("the copy ends");
+        world.copy_for_one_turn();
+    }
+
+    assert_eq!(world.copied_offsets(), vec![6..10]);
 }
 
 #[test]

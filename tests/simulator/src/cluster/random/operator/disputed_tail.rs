@@ -8,8 +8,8 @@ use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::sim::Sim;
 use crate::broker::{LEADER_ONLY_FETCH, fetch_of, values_in};
-use thalweg_base::Span;
 use thalweg_base::random::Random;
+use thalweg_base::{ShardId, Span};
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_wire::ErrorCode;
 
@@ -17,7 +17,8 @@ pub const DISCARDED: &str = "a leader that has not failed discards acks=1 record
 
 const SET_ASIDE: &str = "disputed tail: a deposed leader sets its records aside";
 const ISOLATED: &str = "disputed tail: a leader whose records reach no follower is replaced";
-pub const EVENTS: &[&str] = &[SET_ASIDE, ISOLATED];
+const RESTARTED: &str = "disputed tail: a replaced leader restarts";
+pub const EVENTS: &[&str] = &[SET_ASIDE, ISOLATED, RESTARTED];
 
 /// A record of this size does not fit in one packet.
 const LARGE_BYTES: usize = 2_000;
@@ -27,6 +28,16 @@ const CONFIGS: [(&str, &str); 3] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
 ];
+
+impl Sim {
+    /// Returns whether a node that has acknowledged records with `acks=1` still acts as the leader.
+    fn leads_with_acks(&mut self, node: usize, id: PartitionId) -> bool {
+        let set = self.place(id).and_then(|it| it.set);
+        let world = self.cluster.net.world(node);
+        let mut shards = (0..).map_while(|shard| world.machine(ShardId(shard)));
+        set.is_none_or(|set| shards.any(|it| it.parts().replicas.partitions.has_leader_acks(set)))
+    }
+}
 
 impl Run {
     /// Lets a follower lead after both replicas have crashed, and then starts the former leader.
@@ -83,6 +94,12 @@ impl Run {
         if self.wait_for(Span::seconds(10), is_replaced) {
             self.sim.event(ISOLATED, former);
             self.advance(Span::millis(pick(random, &[0, 500, 5_000])));
+            // Before it has stopped leading, a restart is a crash, which may lose these records.
+            if random.one_in(2) && !self.sim.leads_with_acks(former, id) {
+                self.advance(Span::seconds(1));
+                self.sim.event(RESTARTED, former);
+                self.sim.cluster.kill(former);
+            }
         }
         self.sim.cluster.cure(former);
         self.heal()?;

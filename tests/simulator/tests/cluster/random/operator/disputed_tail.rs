@@ -11,3 +11,13 @@ fn a_leader_that_has_not_failed_discards_no_acks_1_record() {
     check_noticed(&outline, "a deposed leader discards its tail", DISCARDED);
     check_noticed(&outline, "only a disputed leader keeps its tail", DISCARDED);
 }
+
+#[test]
+fn a_replaced_leader_that_discards_its_tail_after_a_restart_is_noticed() {
+    let outline = three_nodes(&[Feature::DisputedTail]).with_faults(&[]);
+    check_noticed(
+        &outline,
+        "a restart forgets a deposed leader's tail",
+        DISCARDED,
+    );
+}
