@@ -2,14 +2,19 @@
 //!
 //! A fault is reported immediately. A recovery is reported only after a fault-free period, which
 //! doubles after each premature recovery, to prevent flapping.
+//!
+//! After a recovery, the journal catches up in large writes, which take seconds on a narrow disk.
+//! If that counted as hung, the disk would be idle for ever longer periods, and never catch up.
 
 use thalweg_base::liveness::STALLED_TICKS_MAX;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{Span, Ticks, is_planted};
 use thalweg_journal::{Journal, Sequence};
 
 /// The fault-free time before storage is back online. It doubles after each premature recovery.
 const RECOVERY_WAIT_MIN: Span = Span::seconds(1);
 const RECOVERY_WAIT_MAX: Span = Span::seconds(60);
+/// Ticks without write progress, about 30 s, after which a disk that only catches up is hung.
+const CATCH_UP_TICKS_MAX: u32 = 20 * STALLED_TICKS_MAX;
 
 /// The reason why a journal accepts no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,18 +35,27 @@ pub struct JournalSample {
     pub written: Sequence,
     /// Whether staged write groups are waiting to be written.
     pub owes: bool,
-    /// Whether other replicas have written more, which shows that a stall is local.
-    pub is_behind: bool,
+    pub lag: Lag,
+}
+
+/// Where other replicas have written more than this journal, which shows that a stall is local.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lag {
+    /// A follower has written more of a set that this shard leads.
+    pub as_leader: bool,
+    /// This shard follows a set outside its ISR.
+    pub as_follower: bool,
+    pub in_metadata: bool,
 }
 
 impl JournalSample {
-    pub fn of(journal: &Journal, is_behind: bool) -> Self {
+    pub fn of(journal: &Journal, lag: Lag) -> Self {
         Self {
             has_failed: journal.failure().is_some(),
             is_full: journal.is_full(),
             written: journal.written(),
             owes: journal.newest_staged() > journal.written(),
-            is_behind,
+            lag,
         }
     }
 }
@@ -58,6 +72,8 @@ pub struct Health {
     wait: Span,
     written: Sequence,
     stalled_ticks: u32,
+    /// Whether the shard has been outside an ISR ever since the last recovery.
+    is_catching_up: bool,
 }
 
 impl Default for Health {
@@ -69,6 +85,7 @@ impl Default for Health {
             wait: RECOVERY_WAIT_MIN,
             written: Sequence(0),
             stalled_ticks: 0,
+            is_catching_up: false,
         }
     }
 }
@@ -88,6 +105,7 @@ impl Health {
             0
         };
         self.written = sample.written;
+        self.is_catching_up &= sample.lag.as_follower && self.fault.is_none();
         let Some(found) = self.detect_fault(sample) else {
             return self.on_healthy(now);
         };
@@ -101,13 +119,17 @@ impl Health {
     fn detect_fault(&self, sample: JournalSample) -> Option<StorageFault> {
         // A disk is hung if it stalls while other replicas progress. A shard that is already
         // offline has left its ISRs, and has no replicas to compare with.
-        let is_local = sample.is_behind || self.fault.is_some();
+        let is_local = sample.lag != Lag::default() || self.fault.is_some();
+        let ticks_max = match self.is_catching_up && !sample.lag.as_leader {
+            true => CATCH_UP_TICKS_MAX,
+            false => STALLED_TICKS_MAX,
+        };
         match sample {
             JournalSample {
                 has_failed: true, ..
             } => Some(StorageFault::Failed),
             JournalSample { is_full: true, .. } => Some(StorageFault::Full),
-            _ if self.stalled_ticks >= STALLED_TICKS_MAX && is_local => Some(StorageFault::Hung),
+            _ if self.stalled_ticks >= ticks_max && is_local => Some(StorageFault::Hung),
             _ => None,
         }
     }
@@ -131,6 +153,7 @@ impl Health {
             self.fault = None;
             self.healthy_since = None;
             self.recovered = Some(now);
+            self.is_catching_up = !is_planted("a long write of a catch-up is a hung disk");
         }
     }
 }
@@ -174,7 +197,11 @@ mod tests {
         has_failed: false,
         written: Sequence(5),
         owes: false,
-        is_behind: false,
+        lag: Lag {
+            as_leader: false,
+            as_follower: false,
+            in_metadata: false,
+        },
     };
     const HEALTHY: JournalSample = JournalSample {
         is_full: false,
@@ -183,7 +210,10 @@ mod tests {
     /// A journal with pending writes that other replicas have completed.
     const HUNG: JournalSample = JournalSample {
         owes: true,
-        is_behind: true,
+        lag: Lag {
+            as_follower: true,
+            ..HEALTHY.lag
+        },
         ..HEALTHY
     };
 
@@ -219,7 +249,7 @@ mod tests {
     fn a_stalled_disk_counts_as_hung_after_1500_ms_if_other_replicas_progress() {
         let mut fixture = Fixture::new();
         let alone = JournalSample {
-            is_behind: false,
+            lag: Lag::default(),
             ..HUNG
         };
         assert_eq!(
@@ -240,6 +270,27 @@ mod tests {
             ..HEALTHY
         };
         assert_eq!(fixture.changes_after(moves), Some(RECOVERY_WAIT_MIN));
+    }
+
+    #[test]
+    fn a_recovered_disk_may_stall_for_longer_until_it_has_caught_up_or_delays_a_leader() {
+        let hung_after = |between: JournalSample, as_leader: bool| {
+            let (mut fixture, mut stalled) = (Fixture::new(), HUNG);
+            fixture.changes_after(FULL);
+            fixture.changes_after(HEALTHY);
+            fixture.health.tick(between, fixture.now);
+            stalled.lag.as_leader = as_leader;
+            let after = fixture.changes_after(stalled).expect("it is hung");
+            (after.0 + TICK.0) / Span::millis(1).0
+        };
+        let catching_up = JournalSample {
+            owes: false,
+            ..HUNG
+        };
+
+        assert_eq!(hung_after(catching_up, false), 30_000);
+        assert_eq!(hung_after(catching_up, true), 1_500);
+        assert_eq!(hung_after(HEALTHY, false), 1_500);
     }
 
     #[test]

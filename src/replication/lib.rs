@@ -84,7 +84,7 @@ mod topic_move;
 mod tests;
 
 pub use frame::{Frame, Round};
-pub use health::{Health, JournalSample};
+pub use health::{Health, JournalSample, Lag};
 pub use leader_transfer::awaited_successors;
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, ShardStorage};

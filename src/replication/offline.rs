@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::health::Lag;
 use super::replicator::{Replicator, Role};
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::{Metadata, NodeShard};
@@ -53,14 +54,19 @@ impl Replicator {
         self.offline.shards = shards;
     }
 
-    /// Returns true if a follower is ahead of the local journal, or this replica is out of sync.
-    pub fn is_behind(&self, written: Sequence) -> bool {
-        let mut roles = self.roles.values();
-        roles.any(|role| match role {
-            Role::Leads(state) => state.reached.values().max() > Some(&written),
-            Role::Follows {
-                leader, has_all, ..
-            } => leader.is_some() && !has_all,
-        })
+    /// Returns in which of its roles this shard is behind, if its journal has `written` so far.
+    pub fn journal_lag(&self, written: Sequence) -> Lag {
+        let mut lag = Lag::default();
+        for role in self.roles.values() {
+            match role {
+                Role::Leads(state) => {
+                    lag.as_leader |= state.reached.values().max() > Some(&written)
+                }
+                Role::Follows {
+                    leader, has_all, ..
+                } => lag.as_follower |= leader.is_some() && !has_all,
+            }
+        }
+        lag
     }
 }

@@ -394,9 +394,9 @@ impl Shard {
         }
         let (journal, turn) = (&self.replicas.journal, &mut self.turn);
         let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
-        let is_behind = cluster.replicator.is_behind(journal.written())
-            || quorum.is_some_and(QuorumLog::is_disk_behind);
-        cluster.storage.check(self.id, journal, is_behind, turn);
+        let mut lag = cluster.replicator.journal_lag(journal.written());
+        lag.in_metadata = quorum.is_some_and(QuorumLog::is_disk_behind);
+        cluster.storage.check(self.id, journal, lag, turn);
 
         if std::mem::take(&mut cluster.must_register) {
             self.register_in_cluster();

@@ -9,7 +9,7 @@ use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_cluster::SetId;
 use thalweg_journal::{Journal, JournalError};
 use thalweg_log::LogError;
-use thalweg_replication::{Health, JournalSample};
+use thalweg_replication::{Health, JournalSample, Lag};
 
 use crate::machine::Shard;
 use crate::message::Message;
@@ -67,14 +67,8 @@ pub(crate) fn log_refusal(set: SetId, error: LogError) {
 
 impl StorageStatus {
     /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
-    /// peer tick. `is_behind` is true if other nodes have stored what this journal has not.
-    pub(crate) fn check(
-        &mut self,
-        shard: ShardId,
-        journal: &Journal,
-        is_behind: bool,
-        turn: &mut Turn,
-    ) {
+    /// peer tick.
+    pub(crate) fn check(&mut self, shard: ShardId, journal: &Journal, lag: Lag, turn: &mut Turn) {
         let free_space = journal.disk_space().map(|space| steps_of(space.usable));
         if let Some(free_space) =
             free_space.filter(|free_space| should_report(self.free_space, *free_space))
@@ -82,7 +76,7 @@ impl StorageStatus {
             self.free_space = free_space;
             turn.send(ShardId::ZERO, Message::Room(free_space));
         }
-        let sample = JournalSample::of(journal, is_behind);
+        let sample = JournalSample::of(journal, lag);
         let before = self.health.fault();
         self.health.tick(sample, turn.now.ticks);
         let after = self.health.fault();

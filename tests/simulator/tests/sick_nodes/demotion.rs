@@ -170,6 +170,62 @@ fn a_leader_that_takes_its_links_for_progress_is_noticed() {
     a_leader_whose_large_packets_vanish();
 }
 
+fn a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets() {
+    let mut request = create_topic_request(TOPIC, 3, &[("min.insync.replicas", "1")]);
+    request.topics[0].replication_factor = 2;
+    let mut load = Load::start_with(Cluster::down(10, 1), &request);
+    let (leader, follower) = (load.replicas(0)[0], load.replicas(0)[1]);
+    load.observer = leader;
+    load.add_producer(0, 10_000, Some(Span::millis(20)));
+    load.request(BalanceRequest::Demote(NodeId(follower as u16)));
+    load.run_for(SECOND);
+
+    load.sicken(follower, Sickness::WrongMtu);
+
+    for _ in 0..100 {
+        load.run_for(Span::millis(100));
+        assert_eq!(load.leader(0), Some(leader), "it has resigned");
+    }
+    assert!(load.p99_of(SECOND) < Span::millis(10));
+}
+
+#[test]
+fn a_healthy_leader_does_not_resign_to_a_demoted_node() {
+    a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets();
+}
+
+#[test]
+#[should_panic(expected = "it has resigned")]
+fn a_leader_that_resigns_to_a_demoted_node_is_noticed() {
+    let _planted = plant("a leader resigns to a slow node");
+    a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets();
+}
+
+/// The disk needs 45 s for the backlog, and 2.5 s for one read of a catch-up.
+fn a_backlog_for_a_very_narrow_disk() {
+    let mut load = busy(11, 1, 2, false);
+    load.sicken(2, Sickness::NarrowDisk(200_000));
+    load.run_for(Span::seconds(6));
+
+    (load.producers.iter_mut()).for_each(|it| it.interval = Some(Span::seconds(100)));
+
+    load.until("it catches up", Span::seconds(70), |it| {
+        it.isrs_with(2) == 3
+    });
+}
+
+#[test]
+fn a_disk_that_takes_seconds_for_each_write_of_a_catch_up_is_kept_busy() {
+    a_backlog_for_a_very_narrow_disk();
+}
+
+#[test]
+#[should_panic(expected = "never: it catches up")]
+fn a_catch_up_that_counts_as_a_hung_disk_is_noticed() {
+    let _planted = plant("a long write of a catch-up is a hung disk");
+    a_backlog_for_a_very_narrow_disk();
+}
+
 #[test]
 fn a_healthy_controller_stays_beside_a_demoted_node_whose_large_packets_vanish() {
     let mut load = busy(8, 1, 2, false);
