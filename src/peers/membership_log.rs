@@ -203,6 +203,11 @@ pub fn fence_reason(contact: Option<&Contact>, change: &Membership, now: Ticks) 
         Some(contact) if contact.link.is_some() && Some(contact.process) != process => {
             "it was restarted".to_owned()
         }
+        Some(contact)
+            if contact.link.is_some() && contact.is_link_blocked && !contact.is_silent(now) =>
+        {
+            "it sends heartbeats, but its link is blocked; check the MTU".to_owned()
+        }
         Some(contact) if !contact.has_ended => {
             let silence = now.since(contact.last_received).0 / 1_000_000;
             format!("it has been silent for {silence} ms")
