@@ -14,7 +14,7 @@ use crate::workload::values::{KeyChoice, Lengths};
 pub const REPLAY: &str = "replay";
 /// The preset in which the Java client sends large records without keys.
 pub const JAVA_PRESET: &str = "java-50k";
-/// The client's JVM is new in every run, and compiles for this long on two cores.
+/// The client's JVM is new in every run. The report shows how much it still compiles after this.
 const JAVA_WARM_UP_SECONDS: f64 = 20.0;
 
 pub struct Preset {

@@ -35,7 +35,7 @@ pub struct SlowNodeDetector {
 #[derive(Clone, Copy, Debug, Default)]
 struct History {
     verdict: Option<Verdict>,
-    was_named: bool,
+    is_named: bool,
     /// When a report last showed that the node's lateness has grown.
     late_at: Option<Ticks>,
     /// When an operator has cleared its name.
@@ -74,7 +74,7 @@ impl SlowNodeDetector {
                 self.nodes.entry(node).or_default(),
                 metadata.condition(node),
             );
-            let was_named = std::mem::replace(&mut history.was_named, condition.slow.is_some());
+            let was_named = std::mem::replace(&mut history.is_named, condition.slow.is_some());
             // Unlike a recovery, a promotion leaves no time in the condition.
             if was_named && condition.slow.is_none() && condition.recovered_at.is_none() {
                 history.promoted_at = Some(now);
@@ -126,7 +126,7 @@ impl SlowNodeDetector {
         // The lack of reports does not show that a node is well.
         let is_observed = fresh.clone().any(|it| it.from == node) && others.count() > 0;
         let is_well =
-            history.was_named && verdict.cause.is_none() && is_observed && metadata.is_live(node);
+            history.is_named && verdict.cause.is_none() && is_observed && metadata.is_live(node);
         history.well_since = is_well.then(|| history.well_since.unwrap_or(now));
         self.nodes.insert(node, history);
         verdict

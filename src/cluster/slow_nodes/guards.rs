@@ -93,9 +93,11 @@ fn busy_disk(node: &Evidence<'_>) -> Option<Verdict> {
     let longest_ms = node.own.longest_write_ms;
     let stalls = longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms);
     let late_ms = node.witnessed(|it| it.late_ms).max(node.own.late_ms);
-    if has_slowest_disk(node) && serves_replay(node) {
+    if !has_slowest_disk(node) {
+        None
+    } else if serves_replay(node) {
         Some(well("its disk is slow, but serves a replay"))
-    } else if !has_slowest_disk(node) || stalls {
+    } else if stalls {
         None
     } else if writes_heavily(node) || has_busiest_disk(node) {
         Some(well("its disk is slow, but has a heavy load"))
