@@ -2,14 +2,17 @@
 //! `acks=all` never means one disk because of a demotion.
 //!
 //! A run with a bad outcome is repeated with demotion off, and must then have that outcome too.
+//!
+//! The two runs lose different packets on a lossy link. If that has the node fenced in the first,
+//! which has nothing to do with its demotion, it is fenced at the same time in the second.
 
 use super::load::Load;
 use super::run::{Run, check_seeds};
 use simulator::cluster::random::scenario::pick;
 use simulator::cluster::sickness::Sickness;
-use thalweg_base::liveness::FOLLOWER_TIMEOUT;
+use thalweg_base::liveness::{FOLLOWER_TIMEOUT, SESSION_TIMEOUT};
 use thalweg_base::plant::plant;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::AUTO_DEMOTE_KEY;
 
 /// A slow node serves once it has copied its backlog. The longest is that of five producers in 11
@@ -51,6 +54,25 @@ impl Load {
         })
     }
 
+    /// Runs for `span`, and returns when the node was first fenced. From `cut_at` until then, its
+    /// links deliver nothing.
+    fn run_beside(&mut self, node: usize, span: Span, cut_at: Option<Ticks>) -> Option<Ticks> {
+        let (end, mut fenced_at) = (self.now() + span, None);
+        while self.now() < end {
+            if fenced_at.is_none() && cut_at.is_some_and(|at| at <= self.now()) {
+                self.cluster.isolate(node);
+            }
+            self.run_for(Span::millis(20));
+            let known = self.cluster.metadata(self.observer).expect("it runs");
+            if fenced_at.is_none() && !known.is_live(NodeId(node as u16)) {
+                fenced_at = Some(self.now());
+                let others = (0..self.cluster.nodes).filter(|_| cut_at.is_some());
+                others.for_each(|other| self.cluster.net.heal_link(node, other));
+            }
+        }
+        fenced_at
+    }
+
     fn longest_latency_since(&self, since: Ticks) -> Span {
         let acked = self.producers.iter().flat_map(|it| it.acked.range(since..));
         acked.map(|it| *it.1).max().unwrap_or_default()
@@ -75,13 +97,16 @@ impl Load {
     }
 }
 
-fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Outcome {
+/// `fenced_at` is when lost packets have had the sick node fenced in the run with demotion.
+fn fault_beside_a_sick_node(seed: u64, demotes: bool, fenced_at: &mut Option<Ticks>) -> Outcome {
     let mut run = Run::draw_any(seed, &[(AUTO_DEMOTE_KEY, &demotes.to_string())]);
     // A relaxed topic acknowledges what no disk has yet.
     let is_flushed = !run.is_relaxed;
     let (sick, sickness) = (run.pick_replica(), run.draw_sickness());
     run.sicken(sick, sickness);
-    run.load.run_for(Span::seconds(8));
+    let cut_at = fenced_at.map(|at| Ticks(at.0 - SESSION_TIMEOUT.0));
+    *fenced_at = run.load.run_beside(sick, Span::seconds(8), cut_at);
+    fenced_at.take_if(|_| !matches!(sickness, Sickness::Lossy(_)));
     let had_single_copy = is_flushed && run.load.has_single_copy();
 
     let failed = run.pick_second_replica(sick);
@@ -124,12 +149,13 @@ fn fault_beside_a_sick_node(seed: u64, demotes: bool) -> Outcome {
 }
 
 fn compare_with_demotion_off(seed: u64) {
-    let with = fault_beside_a_sick_node(seed, true);
+    let mut fenced_at = None;
+    let with = fault_beside_a_sick_node(seed, true, &mut fenced_at);
     if with == Outcome::default() {
         return;
     }
 
-    let without = fault_beside_a_sick_node(seed, false);
+    let without = fault_beside_a_sick_node(seed, false, &mut fenced_at);
 
     let is_worse = with.is_offline && !without.is_offline
         || with.had_single_copy && !without.had_single_copy
