@@ -114,16 +114,28 @@ impl Replicator {
         }
         // A link that lasts may just be slow. The ISR shrinks by its timeouts if it is not.
         let have_links_failed = links.flatten().all(|it| it.since > since);
-        // A failed link to a slow node is most likely that node's fault.
-        let has_witness = others.clone().any(|it| !state.slow_replicas.contains(&it))
-            || is_planted("a leader resigns to a slow node");
-        if have_links_failed && has_witness || !set.has_min_isr() {
+        if have_links_failed && self.is_at_fault(state) || !set.has_min_isr() {
             let (set, epoch) = (set.id, set.epoch);
             if self.resignations.stepped_down.insert((set, epoch)) {
                 self.resignations.note(now);
                 self.proposals.push(IsrChange::StepDown { set, epoch });
             }
         }
+    }
+
+    /// Returns whether the failed links to a set's followers point to this node.
+    ///
+    /// One link does not say which end is at fault. If it is the follower's, a resignation would
+    /// leave the partition to that node alone. So the link to a second node must have failed too,
+    /// or the controller must have named this node. Otherwise the ISR shrinks, as in Kafka.
+    fn is_at_fault(&self, state: &LeaderState) -> bool {
+        let is_slow = |node: &NodeId| state.slow_replicas.contains(node);
+        let mut followers = (state.set.nodes.iter()).filter(|it| **it != self.local_node);
+        let failed = (self.links.iter()).filter(|(_, link)| link.since > state.isolation.since);
+        let mut nodes = BTreeSet::from_iter(failed.map(|(peer, _)| peer.node));
+        nodes.retain(|it| *it != self.local_node && self.live.contains(it));
+        !followers.all(is_slow) && (nodes.len() > 1 || is_slow(&self.local_node))
+            || is_planted("a leader resigns for one failing link")
     }
 }
 

@@ -170,14 +170,18 @@ fn a_leader_that_takes_its_links_for_progress_is_noticed() {
     a_leader_whose_large_packets_vanish();
 }
 
-fn a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets() {
+fn a_leader_whose_only_follower_gets_no_large_packets(seed: u64, is_demoted: bool) {
     let mut request = create_topic_request(TOPIC, 3, &[("min.insync.replicas", "1")]);
     request.topics[0].replication_factor = 2;
-    let mut load = Load::start_with(Cluster::down(10, 1), &request);
+    let mut cluster = Cluster::down(seed, 1);
+    (cluster.broker_configs).push((AUTO_DEMOTE_KEY, "false".to_owned()));
+    let mut load = Load::start_with(cluster, &request);
     let (leader, follower) = (load.replicas(0)[0], load.replicas(0)[1]);
     load.observer = leader;
     load.add_producer(0, 10_000, Some(Span::millis(20)));
-    load.request(BalanceRequest::Demote(NodeId(follower as u16)));
+    if is_demoted {
+        load.request(BalanceRequest::Demote(NodeId(follower as u16)));
+    }
     load.run_for(SECOND);
 
     load.sicken(follower, Sickness::WrongMtu);
@@ -190,15 +194,19 @@ fn a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets() {
 }
 
 #[test]
-fn a_healthy_leader_does_not_resign_to_a_demoted_node() {
-    a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets();
+fn a_healthy_leader_does_not_resign_for_one_failing_link() {
+    for seed in 10..14 {
+        a_leader_whose_only_follower_gets_no_large_packets(seed, seed % 2 == 0);
+    }
 }
 
 #[test]
 #[should_panic(expected = "it has resigned")]
-fn a_leader_that_resigns_to_a_demoted_node_is_noticed() {
-    let _planted = plant("a leader resigns to a slow node");
-    a_leader_whose_only_follower_is_demoted_and_gets_no_large_packets();
+fn a_leader_that_resigns_for_one_failing_link_is_noticed() {
+    let _planted = plant("a leader resigns for one failing link");
+    for seed in 10..14 {
+        a_leader_whose_only_follower_gets_no_large_packets(seed, false);
+    }
 }
 
 /// The disk needs 45 s for the backlog, and 2.5 s for one read of a catch-up.
