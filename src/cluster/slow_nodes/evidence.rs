@@ -59,6 +59,12 @@ impl Evidence<'_> {
         reports.map(|it| measure(&it.report)).max().unwrap_or(0)
     }
 
+    /// Returns the reports of other nodes whose figure is about as high as this node's, or higher.
+    pub fn rivals(&self, measure: Measure) -> impl Iterator<Item = &Received> {
+        let highest = self.highest(measure);
+        (self.compared()).filter(move |it| measure(&it.report) >= highest - highest / 16)
+    }
+
     /// Returns the longest delay that a witness has lately reported of itself or of a third node.
     pub fn noise_ms(&self, witness: NodeId) -> u64 {
         let reports = self.recent.iter().filter(|it| it.from == witness);

@@ -173,26 +173,28 @@ fn has_busiest_disk(node: &Evidence<'_>) -> bool {
     let work: Measure = |it| it.write_rate + it.read_rate;
     let (highest, is_sorting) = (node.highest(work), node.own.sorting_ms >= NOISE_MS);
     let lead = if is_sorting { 0 } else { highest / 8 };
-    let has_queue = |it: &Received| it.report.disk_delay >= DISK_DELAY_MIN;
     (node.highest(|it| it.read_rate) > 0 || node.compared().any(has_queue))
         && node.compared().all(|it| work(&it.report) < highest - lead)
 }
 
-/// Returns whether the disk mostly reads, and reads clearly more than any other.
+/// Returns whether the disk mostly reads, and no other has shown that an equal disk reads as much
+/// without a queue. One that has a queue shows nothing: a replay follows the leader from disk to
+/// disk, and the first disk still reports its long writes then.
 fn serves_replay(node: &Evidence<'_>) -> bool {
-    let read = node.own.read_rate;
-    read > node.own.write_rate && (node.compared()).all(|it| it.report.read_rate < read - read / 8)
+    node.own.read_rate > node.own.write_rate && node.rivals(|it| it.read_rate).all(has_queue)
+}
+
+fn has_queue(disk: &Received) -> bool {
+    disk.report.disk_delay >= DISK_DELAY_MIN
 }
 
 /// Returns whether the node sends or receives at least `rate_min`, and no other has shown that an
 /// equal machine carries as much without delays.
 fn carries_most(node: &Evidence<'_>, rate_min: u64) -> bool {
     let directions: [Measure; 2] = [|it| it.send_rate, |it| it.receive_rate];
-    directions.into_iter().any(|rate| {
-        let highest = node.highest(rate);
-        let mut rivals = (node.compared()).filter(|it| rate(&it.report) >= highest - highest / 16);
-        highest >= rate_min && rivals.all(|it| node.noise_ms(it.from) >= NOISE_MS)
-    })
+    let has_delays = |it: &Received| node.noise_ms(it.from) >= NOISE_MS;
+    let is_most = |rate| node.highest(rate) >= rate_min && node.rivals(rate).all(has_delays);
+    directions.into_iter().any(is_most)
 }
 
 /// Returns whether two peers find the node's links slow, while their other links are fine.

@@ -279,6 +279,24 @@ fn a_replay_excuses_a_slow_disk_and_the_most_traffic_a_throttled_process() {
 }
 
 #[test]
+fn an_equal_replay_on_another_disk_ends_the_excuse_only_if_that_disk_has_no_queue() {
+    fn replays<const WRITE_MS: u64>(
+        by: NodeId,
+        local: &mut LocalSample,
+        all: &mut [PeerSample],
+        ms: u64,
+    ) {
+        slow_disk(by, local, all, ms);
+        local.write = Span::millis(if by == SICK { 800 } else { WRITE_MS });
+        local.totals.read = 5_000 * ms;
+    }
+
+    let causes = [replays::<1>, replays::<100>].map(cause_of);
+
+    assert_eq!(causes, [Some(SlowCause::Disk), None]);
+}
+
+#[test]
 fn an_acquittal_has_its_reason() {
     let mut nodes = Nodes::new();
 
