@@ -88,7 +88,8 @@ fn paused(node: &Evidence<'_>) -> Option<Verdict> {
 }
 
 /// A disk with more work than the others has a longer queue. That explains all but a long stall.
-/// A replay explains that too, because a write waits behind all reads that are in flight.
+/// Two loads explain a stall too: a replay, because a write waits behind all reads that are in
+/// flight, and the most work while other disks are overloaded as well.
 fn busy_disk(node: &Evidence<'_>) -> Option<Verdict> {
     let longest_ms = node.own.longest_write_ms;
     let stalls = longest_ms >= STALLED_WRITE_MS && node.stands_out(|it| it.longest_write_ms);
@@ -97,7 +98,7 @@ fn busy_disk(node: &Evidence<'_>) -> Option<Verdict> {
         None
     } else if serves_replay(node) {
         Some(well("its disk is slow, but serves a replay"))
-    } else if stalls {
+    } else if stalls && !(has_busiest_disk(node) && node.compared().any(has_queue)) {
         None
     } else if writes_heavily(node) || has_busiest_disk(node) {
         Some(well("its disk is slow, but has a heavy load"))
@@ -117,11 +118,13 @@ fn slow_disk(node: &Evidence<'_>) -> Option<Verdict> {
 /// nor while pauses of the process explain the delays.
 ///
 /// Lost packets tell the two apart, but only at low rates: a lost ping delays one peer, while a
-/// queue delays all of them at once.
+/// queue delays all of them at once. A peer whose link is full looks like lost packets too, but
+/// then a witness has seen that peer's delays.
 fn busy_link(node: &Evidence<'_>) -> Option<Verdict> {
-    let rate_min = match node.own.retransmitting_ms {
-        0 => LINK_RATE_MIN,
-        _ => DROPPING_RATE_MIN,
+    let noise_ms = node.witnesses.iter().map(|it| node.noise_ms(it.from)).max();
+    let rate_min = match node.own.retransmitting_ms > noise_ms.unwrap_or(0) {
+        true => DROPPING_RATE_MIN,
+        false => LINK_RATE_MIN,
     };
     if is_paused(node) {
         Some(well("it is paused, but so are the others"))

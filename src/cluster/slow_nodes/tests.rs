@@ -189,7 +189,7 @@ fn the_queue_at_the_slowest_of_overloaded_nodes_names_nobody() {
 fn more_load_excuses_a_slow_disk_only_if_the_other_disks_have_queues_too() {
     fn disks(observer: NodeId, local: &mut LocalSample, others_ms: u64, own_bytes: u64, ms: u64) {
         let (write_ms, bytes) = match observer {
-            SICK => (200, own_bytes),
+            SICK => (800, own_bytes),
             _ => (others_ms, 1_000),
         };
         (local.write, local.totals.written) = (Span::millis(write_ms), bytes * ms);

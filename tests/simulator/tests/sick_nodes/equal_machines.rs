@@ -137,9 +137,14 @@ fn no_load_on_equal_machines_names_a_node() {
 #[test]
 fn a_replay_that_delays_writes_for_half_a_second_names_no_node() {
     // In the second, the reports still have the equal rates of the writes before the replay. In the
-    // third, the node is briefly late again 7 s after the replay. In the last two, the replay follows
-    // the leader to a second disk.
+    // third, the node is briefly late again 7 s after the replay. In the last two, the replay
+    // follows the leader to a second disk.
     for seed in [1_261_003, 1_261_115, 1_261_051, 1_274_003, 1_274_187] {
         unequal_load(seed);
     }
+}
+
+#[test]
+fn a_replay_that_moves_on_to_a_peer_is_not_taken_for_lost_packets() {
+    unequal_load(1_281_186);
 }
