@@ -4,7 +4,7 @@ use bytes::Bytes;
 use thalweg_runtime::sim::SocketId;
 use thalweg_wire::StrBytes;
 use thalweg_wire::batch::BatchBuilder;
-use thalweg_wire::messages::create_topics_request::CreatableTopic;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use uuid::Uuid;
@@ -17,7 +17,12 @@ pub const FETCH_VERSION: i16 = 16;
 
 /// Creates the topic, and returns its id.
 pub fn create_topic(broker: &mut Broker, socket: SocketId, partitions: usize) -> Uuid {
+    // With two shards, the counts include the messages between them.
+    let width = CreatableTopicConfig::default()
+        .with_name("shard.count".into())
+        .with_value(Some("2".into()));
     let creation = CreatableTopic::default()
+        .with_configs(vec![width])
         .with_name(topic())
         .with_num_partitions(partitions as i32)
         .with_replication_factor(-1);

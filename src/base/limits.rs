@@ -37,8 +37,8 @@ const _: () = assert!(BATCH_BYTES_MAX.0 < SEGMENT_BYTES.0 / 2 + 1);
 /// Producers wait while this much is staged and not yet written. On a slow device they wait sooner.
 pub const STAGED_BYTES_MAX: ByteCount = ByteCount::mib(32);
 
-/// Maximum concurrent group writes per journal. The second gains 30 to 60 % at 64 to 256 KiB
-/// (`runtime::disk`).
+/// Maximum concurrent group writes per journal, unless they are large. The second gains 30 to 60 %
+/// at 64 to 256 KiB (`runtime::disk`).
 pub const JOURNAL_GROUPS_IN_FLIGHT: usize = 2;
 
 /// Whether journal writes use O_DSYNC. Otherwise a flush follows each write.
@@ -101,6 +101,9 @@ pub const JOURNAL_REMOVE_WAIT: Span = Span::millis(50);
 /// A journal's cache starts at 16 MiB, and grows to 64 MiB on demand (`journal::growth`).
 pub const CACHE_START_BYTES: ByteCount = ByteCount::mib(16);
 pub const CACHE_FLOOR_BYTES: ByteCount = ByteCount::mib(64);
+
+/// Caches and pools give up memory that has been unneeded for one to two of these periods.
+pub const UNUSED_MEMORY_WAIT: Span = Span::seconds(15);
 
 /// The total cache size of all shards with `serve --dev`.
 pub const SMALL_CACHE_BYTES: ByteCount = ByteCount::mib(64);
@@ -459,6 +462,11 @@ pub const LISTENER_END_WAIT: Span = Span::seconds(5);
 /// and at most once in 10 s.
 pub const STEERING_REQUESTS: usize = 64;
 pub const STEERING_WAIT: Span = Span::seconds(10);
+
+/// A core that works for this share of its time has queues.
+pub const BUSY_CORE_LOAD: f64 = 0.75;
+/// A core below this share can take over some work of a busy one.
+pub const SPARE_CORE_LOAD: f64 = 0.4;
 
 /// The TCP congestion control for local connections; every Linux allows reno. BBR, the default on
 /// some systems, paces sends with timers that interrupt any core. Locally that gains nothing, and

@@ -77,6 +77,8 @@ limits! {
     DamagedRanges,
     /// The partitions for which a topic gets one more shard.
     PartitionsPerShard,
+    /// The requests after which a connection may move to another shard.
+    SteeringRequests,
 }
 
 const _: () = assert!(Limit::ALL.len() <= u32::BITS as usize);

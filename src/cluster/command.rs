@@ -331,6 +331,12 @@ pub enum Placement {
     Spread,
     /// The same among the given shards.
     Among(Vec<ShardId>),
+    /// The same on a standalone node, whose metadata knows neither its `working` shards nor their
+    /// `Registration::directories`.
+    Local {
+        working: Vec<ShardId>,
+        directories: Vec<u16>,
+    },
     /// Round-robin over the given shards, in the given order.
     Listed(Vec<ShardId>),
     /// Placement on replica sets of this kind, which `PrepareSets` has created.

@@ -323,7 +323,7 @@ impl Metadata {
         let config = TopicConfig::from_overrides(configs)?;
         self.check_shard_count(name, configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
-        let width = Width::of_new(name, &config, partitions);
+        let width = Width::of_new(name, &config, self.replicas_per_node(partitions, placement));
         let topic = Topic {
             name: name.into(),
             id,
@@ -346,7 +346,7 @@ impl Metadata {
         let run = self.new_run(
             from..total,
             placement,
-            &Width::of(&topic, total),
+            &Width::of(&topic, self.replicas_per_node(total, placement)),
             is_relaxed,
         )?;
         let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
@@ -456,9 +456,10 @@ impl Metadata {
                 let sets = sets(is_relaxed).or_else(|why| sets(!is_relaxed).or(Err(why)))?;
                 sets.iter().map(|set| (set.shard, set.id)).unzip()
             }
-            Placement::Spread | Placement::Among(_) | Placement::Listed(_) => {
-                (self.shards_for(count, placement, width)?, Vec::new())
-            }
+            Placement::Spread
+            | Placement::Among(_)
+            | Placement::Local { .. }
+            | Placement::Listed(_) => (self.shards_for(count, placement, width)?, Vec::new()),
         };
         Ok(Run {
             first,
@@ -482,9 +483,17 @@ impl Metadata {
         let nodes = nodes.filter(|(node, _)| founder.is_none_or(|founder| founder == **node));
         let mut shards: Vec<ShardId> = nodes.flat_map(|(_, it)| it.iter().copied()).collect();
         shards.sort_by_key(|shard| (self.load(*shard), *shard));
+        let mut directory_numbers = founder.map_or(&[][..], |it| self.directories_of(it));
         match placement {
             Placement::Spread | Placement::Replicated { .. } => {}
             Placement::Among(some) => shards.retain(|shard| some.contains(shard)),
+            Placement::Local {
+                working,
+                directories,
+            } => {
+                shards.retain(|shard| working.contains(shard));
+                directory_numbers = directories;
+            }
             Placement::Listed(listed) => {
                 let unknown = |shard: &&ShardId| !shards.contains(shard);
                 if let Some(shard) = listed.iter().find(unknown).copied() {
@@ -500,7 +509,7 @@ impl Metadata {
             return Err(Refusal::NotPossible { why: why.into() });
         }
         if !matches!(placement, Placement::Listed(_)) {
-            let chosen = width.choose(shards.clone(), 1);
+            let chosen = width.choose(shards.clone(), 1, directory_numbers);
             shards.retain(|shard| chosen.contains(shard));
         }
         shards.truncate(count as usize);

@@ -9,11 +9,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, ShardId};
 
 /// The partitions that a node leads fail over to this many nodes at least, if there are as many.
 /// More would cost more sets, and each set costs a metadata change when a node returns.
 const SUCCESSORS_MIN: usize = 4;
+/// The same for the partitions of one shard. Most topics lie on only one, and would otherwise
+/// double the load of a single node when their leader fails.
+const SHARD_SUCCESSORS_MIN: usize = 2;
 
 /// A shard and the replicas on it, the preferred leader first.
 pub(super) type ShardAndNodes = (ShardId, Vec<NodeId>);
@@ -29,10 +33,13 @@ pub(super) struct Host<'a> {
 
 /// Returns the number of sets that each shard leads, if the smallest node has `shards`.
 pub(super) fn rounds(nodes: usize, shards: usize, factor: usize) -> usize {
-    match factor {
-        1 => 1,
-        _ => (SUCCESSORS_MIN.min(nodes.saturating_sub(1))).div_ceil(shards.max(1)),
+    if factor == 1 {
+        return 1;
     }
+    let others = nodes.saturating_sub(1);
+    let of_shard = Limit::PartitionsPerShard.scaled_in_tests(SHARD_SUCCESSORS_MIN, 1);
+    let of_node = SUCCESSORS_MIN.min(others).div_ceil(shards.max(1));
+    of_node.max(of_shard.min(others))
 }
 
 /// Returns the layout over `hosts`. `linked` is the number of shards that all nodes have.
@@ -51,7 +58,7 @@ pub(super) fn layout(hosts: &[Host<'_>], linked: usize, factor: usize) -> Vec<Sh
         let rounds = rounds(hosts.len(), linked, factor);
         for round in shard * rounds..(shard + 1) * rounds {
             let lists = match &mut racks {
-                Some(racks) => racks.next_round(factor),
+                Some(racks) => racks.next_round(round, factor),
                 None => ring_round(&hosts, round, factor),
             };
             layout.extend(lists.into_iter().map(|it| (ShardId(shard as u16), it)));
@@ -86,7 +93,7 @@ struct Racks {
     /// Each node with the index of its rack.
     leaders: Vec<(usize, NodeId)>,
     queues: Vec<BTreeSet<Load>>,
-    /// How often a node, the second of the pair, is the first follower of a leader.
+    /// How often a node, the second of the pair, has lately been the first follower of a leader.
     successions: BTreeMap<(NodeId, NodeId), usize>,
     choices: usize,
 }
@@ -117,7 +124,11 @@ impl Racks {
         })
     }
 
-    fn next_round(&mut self, factor: usize) -> Vec<Vec<NodeId>> {
+    fn next_round(&mut self, round: usize, factor: usize) -> Vec<Vec<NodeId>> {
+        // Insisting on ever new successors would make the loads uneven.
+        if round.is_multiple_of(SUCCESSORS_MIN) {
+            self.successions.clear();
+        }
         let count = self.leaders.len();
         let replicas = |index: usize| {
             let mut replicas = vec![self.leaders[index]];

@@ -83,6 +83,7 @@ mod tests {
             room: None,
             level: crate::MetadataVersion::LATEST.level(),
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,

@@ -59,6 +59,10 @@ pub struct Registration {
     /// `broker.rack`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
+    /// A number for each shard, which is the same for those in one data directory. It is empty if
+    /// there is only one, and while a node is below `MetadataVersion::Release0_7`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<u16>,
     /// The node's defaults for `flush.messages` and `flush.ms` make topics relaxed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relaxes_by_default: bool,

@@ -119,7 +119,7 @@ impl<'a> ShardChooser<'a> {
         let mut shards = Vec::from_iter((0..loads.len() as u16).map(ShardId));
         shards.sort_by_key(|it| loads[usize::from(it.0)]);
         let allowed = width
-            .choose(shards, 1)
+            .choose(shards, 1, metadata.directories_of(node))
             .into_iter()
             .map(|it| usize::from(it.0));
         let Some(emptiest) = allowed.min_by_key(|shard| (loads[*shard], *shard)) else {

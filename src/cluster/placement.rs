@@ -218,7 +218,11 @@ impl Metadata {
         let chosen = BTreeMap::from_iter(nodes.iter().map(|node| {
             let led = order.iter().filter(|it| leaders.contains(&(*node, **it)));
             let scale = self.shard_count(*node) / smallest.max(1);
-            (*node, width.choose(led.copied().collect(), scale))
+            let directories = self.directories_of(*node);
+            (
+                *node,
+                width.choose(led.copied().collect(), scale, directories),
+            )
         }));
         move |set| {
             chosen
@@ -298,7 +302,7 @@ impl Metadata {
     }
 
     /// Returns the nodes that may get new replicas.
-    fn hosts(&self) -> Vec<NodeId> {
+    pub(super) fn hosts(&self) -> Vec<NodeId> {
         let nodes = self.nodes.keys().copied();
         nodes.filter(|node| self.takes_replicas(*node)).collect()
     }

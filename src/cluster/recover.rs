@@ -182,6 +182,7 @@ mod tests {
             room: None,
             level: 0,
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,

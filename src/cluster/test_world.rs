@@ -15,6 +15,11 @@ pub struct World {
     pub flushed: BTreeMap<(NodeId, ShardId), u64>,
 }
 
+/// Lets the topics of this test lie on all shards, however few partitions they have.
+pub fn widen_topics() {
+    thalweg_base::scale::scale_down_only([thalweg_base::scale::Limit::PartitionsPerShard]);
+}
+
 pub fn kind(min_in_sync: u16) -> SetKind {
     SetKind {
         min_in_sync,
@@ -63,6 +68,7 @@ impl World {
             room: None,
             level: MetadataVersion::LATEST.level(),
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,

@@ -1,22 +1,24 @@
 //! A topic's width: the number of a node's shards that its replicas lie on.
 //!
-//! Each shard flushes its part of a request, so a topic on all shards of a large node costs as many
-//! flushes and wake-ups for each small request. A topic therefore lies on few shards, and different
-//! topics on different ones. Only a topic that sets `shard.count` is moved to get its width.
+//! Each shard flushes its part of a request and wakes its fetches, so every further shard makes a
+//! small request more expensive. A topic therefore starts on one shard of a node, and different
+//! topics on different ones. It gets more for many partitions, and one in each data directory, so
+//! that it can use all disks. Only a topic that sets `shard.count` is moved to get its width.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::command::Placement;
 use super::decide::Refusal;
+use super::members::Replicas;
 use super::metadata::Metadata;
 use super::topic::{INTERNAL_TOPICS, Topic};
 use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_log::{Overrides, SHARD_COUNT, TopicConfig};
 
-/// By default a topic has at least this many shards, and one for each so many partitions.
-const WIDTH_MIN: usize = 2;
-const PARTITIONS_PER_SHARD: u32 = 32;
+/// By default a topic has one shard for each so many of its replicas on a node.
+const REPLICAS_PER_SHARD: u32 = 128;
 
 /// The shards that a topic may use for further replicas.
 #[derive(Clone, Debug, Default)]
@@ -25,51 +27,94 @@ pub(super) struct Width {
     pub wanted: usize,
     /// The shards that it has.
     pub used: BTreeSet<ShardId>,
+    /// Whether it also gets a shard in each data directory. `shard.count` rules that out.
+    spans_directories: bool,
 }
 
 impl Width {
-    /// Returns the width of a topic that has no partitions yet, and will have `partitions`.
-    pub fn of_new(name: &str, config: &TopicConfig, partitions: u32) -> Self {
-        let each = Limit::PartitionsPerShard.scaled_in_tests(PARTITIONS_PER_SHARD, 1);
+    /// Returns the width of a topic that has no partitions yet, and will have `replicas` on a node.
+    pub fn of_new(name: &str, config: &TopicConfig, replicas: u32) -> Self {
+        let each = Limit::PartitionsPerShard.scaled_in_tests(REPLICAS_PER_SHARD, 1);
         let wanted = match config.shard_count {
             // A request to a coordinator names one partition, so it cannot fan out.
             _ if INTERNAL_TOPICS.contains(&name) => usize::MAX,
             Some(count) => count.into(),
-            None => (partitions.div_ceil(each) as usize).max(WIDTH_MIN),
+            None => replicas.div_ceil(each).max(1) as usize,
         };
-        let used = BTreeSet::new();
-        Self { wanted, used }
-    }
-
-    /// Returns the width of `topic` once it has `partitions`.
-    pub fn of(topic: &Topic, partitions: u32) -> Self {
-        let shards = topic.runs.iter().flat_map(|run| &run.shards);
         Self {
-            used: shards.copied().collect(),
-            ..Self::of_new(&topic.name, &topic.config, partitions)
+            wanted,
+            used: BTreeSet::new(),
+            spans_directories: config.shard_count.is_none(),
         }
     }
 
-    /// Returns those of `shards` that the topic may use: its present ones, and the first others.
+    /// Returns the width of `topic` once it has `replicas` on a node.
+    pub fn of(topic: &Topic, replicas: u32) -> Self {
+        let shards = topic.runs.iter().flat_map(|run| &run.shards);
+        Self {
+            used: shards.copied().collect(),
+            ..Self::of_new(&topic.name, &topic.config, replicas)
+        }
+    }
+
+    /// Returns those of `shards` that the topic may use: its present ones, the first in each data
+    /// directory that it lacks, and then the first others.
+    ///
     /// `scale` multiplies the width, for a node that is so many times as large as the smallest.
-    pub fn choose(&self, mut shards: Vec<ShardId>, scale: usize) -> Vec<ShardId> {
+    /// `directories` is the node's `Registration::directories`.
+    pub fn choose(
+        &self,
+        mut shards: Vec<ShardId>,
+        scale: usize,
+        directories: &[u16],
+    ) -> Vec<ShardId> {
         shards.sort_by_key(|it| Reverse(self.used.contains(it)));
-        let used = shards.iter().filter(|it| self.used.contains(it)).count();
-        shards.truncate(used.max(self.wanted.saturating_mul(scale)));
-        shards
+        let mut covered = BTreeSet::new();
+        let (mut chosen, others): (Vec<_>, Vec<_>) = shards.into_iter().partition(|shard| {
+            let is_first = covered.insert(directories.get(usize::from(shard.0)));
+            self.used.contains(shard) || is_first && self.spans_directories
+        });
+        let missing = self
+            .wanted
+            .saturating_mul(scale)
+            .saturating_sub(chosen.len());
+        chosen.extend(others.into_iter().take(missing));
+        chosen
     }
 }
 
 impl Metadata {
+    /// Returns how many replicas of a topic with so many `partitions` a node has on average.
+    pub(super) fn replicas_per_node(&self, partitions: u32, placement: &Placement) -> u32 {
+        let Placement::Replicated { replicas, .. } = placement else {
+            return partitions;
+        };
+        let (factor, nodes) = match replicas {
+            Replicas::Factor(factor) => (usize::from(*factor), self.hosts().len()),
+            Replicas::Listed(lists) => (
+                lists.first().map_or(0, Vec::len),
+                BTreeSet::from_iter(lists.iter().flatten()).len(),
+            ),
+        };
+        // Simulated clusters have few partitions, which must still lie on several shards.
+        let nodes = Limit::PartitionsPerShard.scaled_in_tests(nodes, factor);
+        (partitions as usize * factor).div_ceil(nodes.max(1)) as u32
+    }
+
     /// Returns the width of a topic on one node. A topic that is wider than wanted stays so.
     pub(super) fn width_on(&self, node: NodeId, topic: &Topic) -> Width {
-        let Width { wanted, used } = Width::of(topic, topic.partition_count());
+        let width = Width::of(topic, topic.partition_count());
         let sets = topic.runs.iter().flat_map(|run| &run.sets);
         let sets = sets.filter_map(|id| self.set(*id).filter(|it| it.nodes.contains(&node)));
         Width {
-            wanted: wanted.max(used.len()),
+            wanted: width.wanted.max(width.used.len()),
             used: sets.map(|set| set.shard_on(node)).collect(),
+            ..width
         }
+    }
+
+    pub(super) fn directories_of(&self, node: NodeId) -> &[u16] {
+        self.member(node).map_or(&[], |it| &it.directories)
     }
 
     /// Refuses `shard.count` where it would have no effect.

@@ -235,11 +235,6 @@ impl Journal {
         self.memory.charged = bytes.0;
     }
 
-    /// Lets the cache grow to its limit with entries that no reader has requested yet.
-    pub fn cache_unread_entries(&mut self) {
-        self.memory.growth.keeps_unread = true;
-    }
-
     /// Lets relaxed entries be acknowledged from the page cache: see `last_copy`.
     pub fn enable_write_buffer(&mut self) {
         self.writer.enable_write_buffer();
@@ -430,7 +425,7 @@ impl Journal {
         );
         if !writer.is_running() {
             writer.submit_reads(disk);
-            return self.memory.shrink_stopped(now, writer, reads);
+            return self.memory.shrink_stopped(now, &self.sorter, writer, reads);
         }
         if !writer.is_closing() {
             if let Some(relaxed) = &mut writer.relaxed {
@@ -444,8 +439,7 @@ impl Journal {
         }
         writer.flush_written(now, tickets, disk);
         writer.write_groups(now, tickets, disk);
-        self.memory
-            .shrink(now, self.sorter.memory_bytes(), writer, reads);
+        self.memory.shrink(now, &self.sorter, writer, reads);
         writer.write_superblock(tickets, disk);
         writer.submit_reads(disk);
         writer.write_zeroes(tickets, disk);

@@ -2,6 +2,7 @@
 
 use crate::read::reads::Reads;
 use crate::sharing::growth::{Demand, Growth};
+use crate::sorting::sorter::Sorter;
 use crate::write::writer::Writer;
 use thalweg_base::{Now, Ticks};
 
@@ -41,15 +42,24 @@ impl Memory {
     }
 
     /// Evicts the oldest groups, indexes and pages that exceed their limits. The open segment's
-    /// index, the ranges being read and the `sorter_bytes` are charged to the tail cache.
+    /// index, the ranges being read and the sorter's buffers are charged to the tail cache.
     #[inline(always)]
-    pub fn shrink(&mut self, now: Now, sorter_bytes: u64, writer: &mut Writer, reads: &mut Reads) {
+    pub fn shrink(&mut self, now: Now, sorter: &Sorter, writer: &mut Writer, reads: &mut Reads) {
         let (cold_full, cold_reread) = reads.windows.take_demand();
-        self.borrowed = open_index_bytes(writer) + reads.range_bytes + sorter_bytes + self.charged;
+        self.borrowed =
+            open_index_bytes(writer) + reads.range_bytes + sorter.memory_bytes() + self.charged;
+        reads.lag.update(
+            now.ticks,
+            sorter.segment(),
+            &writer.catalog,
+            &writer.settings,
+        );
         let demand = Demand {
             tail_evicted: self.evicted,
-            tail_missed: std::mem::take(&mut reads.tail_missed),
+            lag: reads.lag.slowest,
+            unread: reads.lag.unread,
             tail_indexes: writer.catalog.index_bytes,
+            cold_used: std::mem::take(&mut reads.has_used_windows),
             cold_full,
             cold_reread,
             borrowed: self.borrowed,
@@ -66,9 +76,15 @@ impl Memory {
     /// Like `shrink`, for a journal that no longer writes. Its tail cache stays as it is, unless it
     /// holds memory that other shards may want back.
     #[cold]
-    pub fn shrink_stopped(&mut self, now: Now, writer: &mut Writer, reads: &mut Reads) {
+    pub fn shrink_stopped(
+        &mut self,
+        now: Now,
+        sorter: &Sorter,
+        writer: &mut Writer,
+        reads: &mut Reads,
+    ) {
         if self.growth.is_borrowing() {
-            self.shrink(now, 0, writer, reads);
+            self.shrink(now, sorter, writer, reads);
         }
         reads.shrink(writer.settings.index_cache_bytes.0);
     }

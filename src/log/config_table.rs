@@ -451,8 +451,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     key(SHARD_COUNT, Int, "0").bounds(Between(0, 4_096)).doc(
         "How many shards of a node the topic lies on. More shards give it more cores, and cost \
          more flushes for each request. Setting it moves the partitions while they stay in use. \
-         0: a new topic gets a shard for each 32 partitions, and at least two. DescribeConfigs \
-         omits it unless it is set or named.",
+         0: a new topic gets a shard for each 128 partitions on the node, and one in each data \
+         directory. DescribeConfigs omits it unless it is set or named.",
     ),
     key("unclean.leader.election.enable", Boolean, "false")
         .broker_name("unclean.leader.election.enable")

@@ -170,6 +170,7 @@ impl Cluster {
             room: None,
             level: thalweg_cluster::MetadataVersion::LATEST.level(),
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,

@@ -12,8 +12,8 @@ use super::pool::Pool;
 use super::prefault::{Prefaulter, Reserve, Urgency};
 use super::raw::Raw;
 use super::shared::SharedCounters;
-use thalweg_base::ByteCount;
 use thalweg_base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX, RECEIVE_BYTES_MAX};
+use thalweg_base::{ByteCount, Ticks};
 
 /// A buffer aligned for direct I/O. One owner appends; filled ranges can be shared across threads
 /// as `Bytes`. The memory returns to its pool when the last reference is dropped.
@@ -189,6 +189,11 @@ impl BlockPool {
             return max;
         };
         ByteCount(reserve.claim(&self.pool, max.as_usize(), urgency) as u64)
+    }
+
+    /// Returns memory that has long been unused to the kernel. Call it every few seconds.
+    pub fn release_unused(&self, now: Ticks) {
+        self.pool.release_unused(now);
     }
 
     /// Returns whether `is_short` can become true.

@@ -20,6 +20,7 @@ pub mod block;
 mod buffer_limits;
 pub mod checksums;
 mod copy_on_write;
+mod core_load;
 pub mod disk;
 pub mod durations;
 pub mod event;
@@ -52,6 +53,7 @@ pub mod counting;
 pub use allocator::Allocator;
 pub use block::{Block, BlockPool};
 pub use buffer_limits::{limit_idle_blocks, limit_receive_socket_bytes, limit_unsent_socket_bytes};
+pub use core_load::BusyTime;
 pub use disk::{Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
 pub use event::{
     Actions, Bind, BindRefusal, Bound, CloseReason, ConnectionId, DetachedSocket, Dial,

@@ -15,9 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::prefault::{Prefaulter, Reserve, SLAB_BYTES, SLAB_PIECES, Urgency};
-use super::raw::{HUGE, Raw, SIZES, Size};
+use super::raw::{HUGE, MAPPED_FROM, Raw, SIZES, Size};
 use super::stack::Stack;
-use thalweg_base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX};
+use thalweg_base::Ticks;
+use thalweg_base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX, UNUSED_MEMORY_WAIT};
 
 /// Maximum idle bytes in the free lists, and again in the remote-free stacks. It covers all chunks
 /// of a maximum-size request. With 64 MiB, a third of them was unmapped and faulted in again per
@@ -48,6 +49,11 @@ pub(super) struct Pool {
 #[derive(Default)]
 struct FreeLists {
     free: [Vec<NonNull<u8>>; SIZES.len()],
+    /// The shortest that each list has been since `released_at`. So many entries were never used.
+    unused: [usize; SIZES.len()],
+    released_at: Ticks,
+    /// Whether prefaulted memory has been taken since then.
+    has_taken_ready: bool,
     /// The bytes in `free`.
     bytes: usize,
     /// Unused prefaulted allocations of `HUGE` bytes.
@@ -137,6 +143,7 @@ impl Pool {
             lists.bytes -= SIZES[index];
             Raw::resident(pointer, size)
         });
+        lists.unused[index] = lists.unused[index].min(lists.free[index].len());
         match (used, SIZES[index] == HUGE) {
             (Some(used), false) => used,
             (None, false) => Raw::new(size),
@@ -180,17 +187,48 @@ impl Pool {
         let reserve = self.reserve.as_ref()?;
         reserve.take_ready(|raw| lists.ready.push(raw));
         let has_surplus = lists.ready.len() * HUGE > READY_BYTES_MAX.as_usize();
+        lists.has_taken_ready |= has_surplus;
         lists.ready.pop_if(|_| has_surplus)
     }
 
     /// Takes a prefaulted allocation of `HUGE` bytes.
     fn take_ready(&self, lists: &mut FreeLists) -> Option<Raw> {
+        lists.has_taken_ready = true;
         if lists.ready.is_empty() {
             self.reserve
                 .as_ref()?
                 .take_ready(|raw| lists.ready.push(raw));
         }
         lists.ready.pop()
+    }
+
+    /// Returns to the kernel what has not been used for `UNUSED_MEMORY_WAIT`. Small sizes stay,
+    /// because they come from the allocator, and freeing thousands of them would stall the core.
+    pub(super) fn release_unused(&self, now: Ticks) {
+        let is_owner = self.owner.load(Ordering::Relaxed) == this_thread();
+        let Some(reserve) = self.reserve.as_ref().filter(|_| is_owner) else {
+            return;
+        };
+        // SAFETY: as in `take`.
+        let lists = unsafe { &mut *self.lists.get() };
+        if now < lists.released_at + UNUSED_MEMORY_WAIT {
+            return;
+        }
+        lists.released_at = now;
+        for index in (0..SIZES.len()).filter(|it| SIZES[*it] >= MAPPED_FROM) {
+            // A list is a stack, so its unused entries are its first.
+            for pointer in lists.free[index].drain(..lists.unused[index]) {
+                lists.bytes -= SIZES[index];
+                reserve.free(Raw::resident(pointer, Size::Class(index)));
+            }
+            self.collect(lists, index);
+            lists.unused[index] = lists.free[index].len();
+        }
+        if !std::mem::take(&mut lists.has_taken_ready) {
+            lists.small_paged.claimed = 0;
+            reserve.release_ready();
+            lists.ready.drain(..).for_each(|raw| reserve.free(raw));
+        }
     }
 
     /// Makes `thread` the owner if there is none. Returns true on success.
@@ -341,6 +379,29 @@ mod tests {
         // SAFETY: as above.
         let unused = unsafe { (*pool.lists.get()).ready.len() };
         assert_eq!(unused * HUGE, READY_BYTES_MAX.as_usize());
+    }
+
+    #[test]
+    fn only_memory_that_a_whole_wait_has_not_used_is_released() {
+        let pool = Arc::new(Pool::with_prefaulter(
+            Prefaulter::start().expect("a thread"),
+        ));
+        let use_blocks = |count: usize| {
+            let blocks = Vec::from_iter((0..count).map(|_| pool.take(HUGE)));
+            blocks.into_iter().for_each(|raw| pool.put(raw));
+        };
+        let mut now = Ticks(0);
+
+        let idle = [5, 2, 0].map(|count| {
+            use_blocks(count);
+            now = now + UNUSED_MEMORY_WAIT;
+            pool.release_unused(now);
+            pool.release_unused(now);
+            // SAFETY: this thread is the owner, and no other borrow is alive.
+            unsafe { (*pool.lists.get()).bytes / HUGE }
+        });
+
+        assert_eq!(idle, [5, 2, 0]);
     }
 
     #[test]

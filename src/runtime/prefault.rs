@@ -204,6 +204,12 @@ impl Reserve {
             .take_all(|pointer| each(Raw::resident(pointer, size)));
     }
 
+    /// Frees all prefaulted allocations, so that a later claim has to request new ones.
+    pub(super) fn release_ready(&self) {
+        self.unclaimed.store(0, Ordering::Relaxed);
+        self.take_ready(|raw| self.free(raw));
+    }
+
     fn push(&self, raw: Raw) {
         // SAFETY: the piece is new, so that no other thread knows it, and `HUGE` bytes long.
         unsafe { self.ready.push(raw.pointer) };

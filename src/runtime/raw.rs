@@ -18,7 +18,7 @@ pub(super) const SIZES: [usize; 20] = {
 };
 
 /// Minimum size that is allocated with `mmap`, which needs no zeroing.
-const MAPPED_FROM: usize = 64 << 10;
+pub(super) const MAPPED_FROM: usize = 64 << 10;
 
 /// The huge page size. Allocations of at least this size are aligned to it.
 pub(super) const HUGE: usize = 2 << 20;

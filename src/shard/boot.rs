@@ -101,7 +101,6 @@ fn configure_journal(journal: &mut Journal, boot: &Boot<'_>, config: &ShardConfi
     if config.shards.len() > 1 {
         journal.share_cache();
     }
-    journal.cache_unread_entries();
     journal.enable_write_buffer();
     journal.share_device(config.device_of(boot.shard));
     // Otherwise the cleaner would take the sorter's segments until the first tick.

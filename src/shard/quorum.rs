@@ -371,7 +371,10 @@ fn default_sets(context: PlacementContext<'_>) -> Vec<(u16, SetKind)> {
         let replicas = context.default_replicas(is_internal);
         match context.placement(replicas, &Overrides::new(), is_internal) {
             Placement::Replicated { replicas, kind } => Some((count(&replicas), kind)),
-            Placement::Spread | Placement::Among(_) | Placement::Listed(_) => None,
+            Placement::Spread
+            | Placement::Among(_)
+            | Placement::Local { .. }
+            | Placement::Listed(_) => None,
         }
     };
     [false, true].into_iter().filter_map(defaults).collect()

@@ -435,9 +435,7 @@ impl Shard {
                 .push(from, token, commands, index, deadline);
             return self.run_listener_updates(None);
         }
-        if !self.metadata.failed.is_empty() {
-            skip_failed_shards(&self.metadata, &self.config, &mut commands);
-        }
+        place_on_working_shards(&self.metadata, &self.config, &mut commands);
         if let Some(controller) = &mut self.controller {
             controller.set_time(self.turn.now.ticks);
             controller.propose(&mut self.replicas.journal, from, token, commands, deadline);
@@ -576,9 +574,11 @@ fn awaits_registration(view: &BrokerView<'_>) -> bool {
 }
 
 /// Keeps new partitions off shards with failed journals, where they would have no leader.
-fn skip_failed_shards(metadata: &MetadataCopy, config: &ShardConfig, commands: &mut [Command]) {
-    let shards = config.shards.iter().copied();
-    let working: Vec<ShardId> = shards.filter(|it| !metadata.failed.contains(it)).collect();
+fn place_on_working_shards(
+    metadata: &MetadataCopy,
+    config: &ShardConfig,
+    commands: &mut [Command],
+) {
     for command in commands {
         let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
             command
@@ -586,7 +586,7 @@ fn skip_failed_shards(metadata: &MetadataCopy, config: &ShardConfig, commands: &
             continue;
         };
         if *placement == Placement::Spread {
-            *placement = Placement::Among(working.clone());
+            *placement = config.placement_without(&metadata.failed);
         }
     }
 }

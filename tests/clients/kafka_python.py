@@ -16,7 +16,7 @@ from kafka.structs import OffsetAndMetadata
 PARTITIONS = 3
 RECORDS = 3_000
 DEADLINE_S = 60
-# Of the part `steady`: enough that every shard of eight has some.
+# The partitions of the part `steady`.
 STEADY_PARTITIONS = 16
 STEADY_REQUESTS = 2_000
 FIRST_MS = int(time.time() * 1000) - RECORDS

@@ -30,7 +30,7 @@ produce() { timeout -k 9 120 kcat -P -q -b "$bootstrap" "$@"; }
 consume() { timeout -k 9 120 kcat -C -q -b "$bootstrap" "$@"; }
 
 listed() {
-    "$python" "$here/topic.py" create "$bootstrap" "$topic" "$partitions"
+    "$python" "$here/topic.py" create "$bootstrap" "$topic" "$partitions" shard.count=2
     timeout -k 9 30 kcat -L -b "$bootstrap" -t "$topic" >"$work/list"
     [ "$(grep -c 'leader [0-9]' "$work/list")" = "$partitions" ] || fail "-L: $(cat "$work/list")"
 }

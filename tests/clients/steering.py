@@ -1,12 +1,11 @@
 """Judges a broker's log: was a client served where its partitions are, and did it stay there?
 
-steering.py CLIENT one|single|ports LOG
+steering.py CLIENT single|ports LOG
 
-`one`: it sees one broker and uses all shards, so no connection moves. `single`: it sees one broker
-and uses one partition, so its connections move to that shard once. `ports`: each shard has a port
-of its own. Over 99 % of its routed requests are served by the shard that they came to, and no
-connection moves. In no case may it open connections again and again. The log
-is that of one broker that served nobody else, with shard::connections, shard::migration and
+`single`: it sees one broker and uses one topic, so its connections move to that topic's shard once.
+`ports`: each shard has a port of its own. Over 99 % of its routed requests are served by the shard
+that they came to, and no connection moves. In no case may it open connections again and again. The
+log is that of one broker that served nobody else, with shard::connections, shard::migration and
 shard::stop at debug.
 """
 
@@ -45,5 +44,5 @@ if sees == "single":
     assert share > SINGLE_SHARE_MIN, "too many requests over the mesh"
     assert worst <= 1, f"it flaps: {moves.most_common(5)}"
 else:
-    assert sees == "one" or share > SHARE_MIN, "too many requests over the mesh"
+    assert share > SHARE_MIN, "too many requests over the mesh"
     assert migrated == 0, f"moved: {moves.most_common(5)}"

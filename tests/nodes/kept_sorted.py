@@ -28,7 +28,8 @@ class KeptNode(SingleNode):
 
 def fill(nodes, count):
     """Writes batches of one record, which make the open segments worth sorting."""
-    nodes.run("topic", "create", "scattered", "--partitions", PARTITIONS)
+    nodes.run("topic", "create", "scattered", "--partitions", PARTITIONS,
+              "--config", f"shard.count={PARTITIONS}")
     producer = Producer({"bootstrap.servers": nodes.servers, "batch.num.messages": 1})
     for number in range(count):
         producer.produce("scattered", b"x" * 1000, partition=number % PARTITIONS)

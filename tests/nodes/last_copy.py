@@ -220,7 +220,8 @@ def delete_by_topic(cluster, copy):
 
 
 def start_without_the_disk(cluster):
-    cluster.run("topic", "create", TOPIC, "--partitions", 6, "--replication-factor", 1)
+    cluster.run("topic", "create", TOPIC, "--partitions", 6, "--replication-factor", 1,
+                "--config", "shard.count=2")
     for partition in range(6):
         cluster.run("produce", TOPIC, "--partition", partition, stdin=f"{partition}\n")
     disk = f"{cluster.folder}/unmounted"
@@ -395,7 +396,8 @@ def older_shard_zero(cluster):
     with cluster.stopped(1) as data:
         shutil.copytree(f"{data}/shard-0", backup)
     cluster.await_healthy()
-    cluster.run("topic", "create", TOPIC, "--partitions", 6, "--replication-factor", 3)
+    cluster.run("topic", "create", TOPIC, "--partitions", 6, "--replication-factor", 3,
+                "--config", "shard.count=2")
     for partition in range(6):
         cluster.run("produce", TOPIC, "--partition", partition, stdin=f"{partition}\n")
     cluster.end(cluster.nodes, signal.SIGTERM)

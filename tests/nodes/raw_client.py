@@ -87,9 +87,10 @@ def produce_errors(response):
     return [number_at(response, at + 4) for at in range(first, len(response) - 4, 30)]
 
 
-def create_topic_frame(name, partitions):
+def create_topic_frame(name, partitions, shards=None):
     """A CreateTopics of version 2. In the response, the error is at 10 + len(name)."""
-    topic = string(name) + struct.pack(">ihii", partitions, -1, 0, 0)
+    configs = [string("shard.count") + string(str(shards))] if shards else []
+    topic = string(name) + struct.pack(">ihi", partitions, -1, 0) + array(configs)
     return frame(19, 2, array([topic]) + struct.pack(">i?", 30_000, False))
 
 

@@ -16,7 +16,7 @@ from raw_client import Connection, array, frame, number_at, string
 
 #: Its client id and its topic.
 NAME = "tenant"
-#: One for each shard of each node.
+#: Two for each node.
 PARTITIONS = 6
 #: Each has its own connection to each node.
 PRODUCERS = 3

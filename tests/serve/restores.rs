@@ -24,7 +24,9 @@ fn an_older_shard_0_starts_only_after_its_metadata_is_accepted() {
     let scratch = Scratch::new("serve-accept");
     let (data, backup) = (scratch.path("data"), scratch.path("backup"));
     let broker = Broker::start(&data, FLAGS);
-    broker.connect().create_topic("t", 2);
+    broker
+        .connect()
+        .create_topic_with("t", 2, &[("shard.count", "2")]);
     assert_eq!(broker.stop().0, Some(0));
     let mut copy = Command::new("cp");
     let copied = copy
@@ -76,7 +78,9 @@ fn the_dry_run_for_a_replaced_disk_names_the_partitions_that_a_single_node_loses
     let scratch = Scratch::new("serve-replaced-disk");
     let data = scratch.path("data");
     let broker = Broker::start(&data, FLAGS);
-    broker.connect().create_topic("t", 2);
+    broker
+        .connect()
+        .create_topic_with("t", 2, &[("shard.count", "2")]);
     let find = thalweg_wire::messages::FindCoordinatorRequest::default().with_key_type(1);
     broker.connect().call(&find.with_key("tx".into()), 2);
     assert_eq!(broker.stop().0, Some(0));

@@ -218,25 +218,25 @@ step_steering() {
     local python=$CACHE/venv/bin/python status=0
     local old="timeout -k 9 60 $python tests/clients/librdkafka.py {} kcat"
     # shellcheck disable=SC2086 # several words
-    steered kcat one $old || status=1
-    steered kafkajs one kafkajs {} steady || status=1
+    steered kcat single $old || status=1
+    steered kafkajs single kafkajs {} steady || status=1
     # shellcheck disable=SC2086
     BROKERS=8 steered kcat ports $old || status=1
     steered kafkajs ports kafkajs {} steady || status=1
     steered confluent ports timeout -k 9 60 "$python" tests/clients/librdkafka.py {} confluent ||
         status=1
-    steered confluent one timeout -k 9 60 "$python" tests/clients/librdkafka.py {} confluent ||
+    steered confluent single timeout -k 9 60 "$python" tests/clients/librdkafka.py {} confluent ||
         status=1
     steered java ports java_program Client {} steady || status=1
     steered franz-go ports timeout -k 9 60 "$TARGET/tests/go/franz" {} steady || status=1
-    steered sarama one timeout -k 9 60 "$TARGET/tests/go/sarama" {} steady || status=1
+    steered sarama single timeout -k 9 60 "$TARGET/tests/go/sarama" {} steady || status=1
     steered aiokafka ports timeout -k 9 60 "$python" tests/clients/aio.py {} steady || status=1
     steered kafka-python ports timeout -k 9 60 "$python" tests/clients/kafka_python.py {} steady ||
         status=1
     return $status
 }
 
-steered() { # client, `one` broker or `ports`, command
+steered() { # client, a `single` broker or `ports`, command
     local name=$1 sees=$2 options='--shards 8'
     shift 2
     [ "$sees" != ports ] || options+=' --listener-layout ports'

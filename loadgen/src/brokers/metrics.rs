@@ -2,7 +2,7 @@
 
 mod stages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub struct MetricsSample {
     /// By the endpoint of the node, if there are several, and the number of the shard.
     shards: BTreeMap<(Option<SocketAddr>, u16), Shard>,
     stages: StageTotals,
+    /// The topics whose shards are busy, while others have time.
+    busy_topics: BTreeSet<String>,
 }
 
 /// One shard's cumulative metrics.
@@ -79,6 +81,9 @@ pub struct ShardsReport {
     /// Where Produce and Fetch requests spent their time in the broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stages: Vec<StageMeans>,
+    /// The topics that a higher `shard.count` would help, as the broker found at the end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub busy_topics: Vec<String>,
 }
 
 impl MetricsUrl {
@@ -145,7 +150,12 @@ impl MetricsSample {
     pub fn of_all(urls: &[MetricsUrl]) -> Result<Self, String> {
         let mut all = Self::default();
         for url in urls {
-            let Self { shards, stages } = url.read()?;
+            let Self {
+                shards,
+                stages,
+                busy_topics,
+            } = url.read()?;
+            all.busy_topics.extend(busy_topics);
             let node = (urls.len() > 1).then_some(url.address);
             let shards = shards.into_iter();
             (all.shards).extend(shards.map(|((_, id), shard)| ((node, id), shard)));
@@ -160,9 +170,11 @@ impl MetricsSample {
         sorting.map(|shard| shard.sort_due_bytes).sum()
     }
 
-    /// Returns whether every shard has a sorted segment.
+    /// Returns whether sorting has begun, on every shard that has anything to sort.
     pub fn has_sorted_everywhere(&self) -> bool {
-        self.shards.values().all(|it| it.sorted_segments > 0.0)
+        let has_sorted = |it: &Shard| it.sorted_segments > 0.0;
+        let mut with_work = self.shards.values().filter(|it| it.sort_due_bytes > 0.0);
+        self.shards.values().any(has_sorted) && with_work.all(has_sorted)
     }
 
     pub fn zeroed_bytes(&self) -> f64 {
@@ -178,11 +190,15 @@ impl MetricsSample {
     pub fn parse(text: &str) -> Self {
         let mut shards: BTreeMap<_, Shard> = BTreeMap::new();
         let mut stages = StageTotals::default();
+        let mut busy_topics = BTreeSet::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let Some((name, labels, value)) = parts(line) else {
                 continue;
             };
             stages.add(name, labels, value);
+            if name == "thalweg_topic_owners_busy" && value > 0.0 {
+                busy_topics.extend(label(labels, "topic").map(str::to_owned));
+            }
             let Some(Ok(id)) = label(labels, "shard").map(str::parse) else {
                 continue;
             };
@@ -209,7 +225,11 @@ impl MetricsSample {
                 _ => {}
             }
         }
-        Self { shards, stages }
+        Self {
+            shards,
+            stages,
+            busy_topics,
+        }
     }
 }
 
@@ -268,6 +288,7 @@ impl ShardsReport {
             mean_group_bytes: (groups > 0.0).then(|| grown(|it| it.group_bytes) / groups),
             zeroed_bytes: grown(|it| it.zeroed_bytes),
             stages: after.stages.means_since(&before.stages),
+            busy_topics: Vec::from_iter(after.busy_topics.iter().cloned()),
         }
     }
 
@@ -302,6 +323,13 @@ impl ShardsReport {
         if self.zeroed_bytes > 0.0 {
             let megabytes = self.zeroed_bytes / 1e6;
             let _ = writeln!(out, "    its zeroes   {megabytes:.0} MB for new files");
+        }
+        for topic in &self.busy_topics {
+            let _ = writeln!(
+                out,
+                "    too narrow   the shards of {topic} are busy, while others have time: try a \
+                 higher shard.count in --configs"
+            );
         }
         self.stages.iter().for_each(|it| it.write(out));
     }
@@ -449,6 +477,20 @@ mod tests {
             let stall = format!("3.00 ms on shard 1 of {}", url.address);
             assert!(text.contains(&stall), "{text}");
         }
+    }
+
+    #[test]
+    fn the_report_names_the_topics_that_need_more_shards() {
+        let busy =
+            |topic, value| format!("thalweg_topic_owners_busy{{topic=\"{topic}\"}} {value}\n");
+        let after = page(4) + &busy("hot", 1) + &busy("calm", 0);
+
+        let [before, after] = [page(0), after].map(|it| MetricsSample::parse(&it));
+        let mut text = String::new();
+        ShardsReport::between(&before, &after, 1.0).write(&mut text);
+
+        assert!(text.contains("the shards of hot are busy"), "{text}");
+        assert!(!text.contains("calm"), "{text}");
     }
 
     #[test]

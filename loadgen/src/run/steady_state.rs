@@ -125,13 +125,23 @@ mod tests {
     use super::*;
     use crate::workload::presets::PRESETS;
 
-    /// Returns the metrics of two busy shards, of which the first has always sorted.
+    /// Returns the metrics of two busy shards, of which the first has always sorted, and of an idle
+    /// one.
     fn metrics(has_sorted: bool, zeroed: u32) -> MetricsSample {
-        let shard = |id: u8, sorted: u32| {
-            let values = [("sorted_segments", sorted), ("zeroed_bytes_total", zeroed)];
+        let shard = |id: u8, sorted: u32, due: u32| {
+            let values = [
+                ("sorted_segments", sorted),
+                ("sort_due_bytes", due),
+                ("zeroed_bytes_total", zeroed),
+            ];
             values.map(|(name, it)| format!("thalweg_journal_{name}{{shard=\"{id}\"}} {it}\n"))
         };
-        MetricsSample::parse(&[shard(0, 1), shard(1, has_sorted.into())].concat().concat())
+        let shards = [
+            shard(0, 1, 9),
+            shard(1, has_sorted.into(), 9),
+            shard(2, 0, 0),
+        ];
+        MetricsSample::parse(&shards.concat().concat())
     }
 
     /// Returns how the warm-up ends if sorting begins, and zeroing ends, at these seconds.
@@ -148,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warm_up_ends_when_every_shard_has_sorted_and_zeroing_has_stopped() {
+    fn the_warm_up_ends_when_every_busy_shard_has_sorted_and_zeroing_has_stopped() {
         assert_eq!(warm(30, 40), "43 s: it sorts segments and reuses its files");
         assert_eq!(warm(30, 0), "30 s: it sorts segments and reuses its files");
     }

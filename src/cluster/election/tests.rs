@@ -68,6 +68,7 @@ fn a_rolled_back_replica_waits_for_the_complete_one() {
 
 #[test]
 fn a_rollback_concerns_the_sets_of_one_shard_only() {
+    crate::test_world::widen_topics();
     let mut world = World::new(3, 2);
     world.create("t", 2, Replicas::Listed(vec![vec![A, B]; 2]), 2);
     let report_both = |world: &mut World, flushed: [u64; 2]| {

@@ -110,6 +110,7 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             room: (node == NodeId(2)).then_some(3),
             level: MetadataVersion::LATEST.level(),
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,

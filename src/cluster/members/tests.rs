@@ -60,6 +60,7 @@ impl World {
             room: None,
             level: 1,
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,
@@ -131,6 +132,7 @@ impl World {
 
 #[test]
 fn replicas_are_spread_so_that_each_shard_leads_as_much_as_the_others() {
+    crate::test_world::widen_topics();
     let mut world = World::new();
 
     let topic = world.create("t", 12, &Replicas::Factor(3));
@@ -238,6 +240,7 @@ fn a_restarted_leader_continues_only_in_a_new_epoch() {
 
 #[test]
 fn a_wiped_or_damaged_disk_is_a_new_replica() {
+    crate::test_world::widen_topics();
     let mut world = World::new();
     world.create("t", 12, &Replicas::Factor(3));
     let found = Findings {
@@ -456,6 +459,7 @@ fn an_in_sync_replica_can_depose_a_leader_that_has_lost_records() {
 /// One of the node's two shards has offline storage.
 #[test]
 fn a_shard_with_a_full_disk_stays_out_of_the_isr_until_it_recovers() {
+    crate::test_world::widen_topics();
     let mut world = World::new();
     let topic = world.create("t", 6, &Replicas::Factor(3));
     let led_count = |world: &World, shard| {

@@ -126,6 +126,7 @@ fn moved_partitions_spread_over_a_larger_node_and_fit_on_a_smaller_one() {
 
 #[test]
 fn partitions_from_before_all_nodes_got_more_cores_use_them_once_they_move() {
+    crate::test_world::widen_topics();
     let mut world = world_of(&[1, 1]);
     world.create("t", 200, Replicas::Factor(2), 1);
     for node in [1, 2].map(NodeId) {
@@ -192,6 +193,7 @@ fn an_upgraded_cluster_mixes_shards_only_once_its_operator_has_turned_balancing_
 
 #[test]
 fn a_smaller_replacement_gets_the_replicas_of_the_missing_shards_outside_the_isr() {
+    crate::test_world::widen_topics();
     let (mut world, node) = (world_of(&[4, 4, 4]), NodeId(1));
     world.create("t", 24, Replicas::Factor(3), 2);
     world.fence(&[node]);

@@ -45,7 +45,11 @@ fn sets_made_while_a_node_was_away_do_not_skew_later_topics() {
 
 #[test]
 fn the_load_of_a_dead_node_spreads_over_several_others() {
-    for (nodes, shards, successors) in [(3, 1, 2), (3, 2, 2), (7, 1, 4), (7, 6, 6)] {
+    let narrow = [(3, 1, 2), (3, 2, 2), (3, 32, 2), (7, 1, 4), (7, 6, 2)];
+    for (nodes, shards, successors) in narrow.into_iter().chain([(7, 6, 6)]) {
+        if successors == 6 {
+            crate::test_world::widen_topics();
+        }
         let mut world = World::new(nodes, shards);
         world.create("t", u32::from(nodes) * 24, Replicas::Factor(3), 2);
 
@@ -138,18 +142,19 @@ fn sets_made_while_a_rack_was_down_get_no_partitions_after_it_has_returned() {
 }
 
 #[test]
-fn a_cluster_of_350_nodes_has_one_set_per_shard_and_spreads_a_dead_nodes_load() {
+fn a_cluster_of_350_nodes_has_two_sets_per_shard_and_spreads_a_dead_nodes_load() {
     let mut world = in_racks(350, 8, 7);
     world.create("t", 350 * 8, Replicas::Factor(3), 2);
     assert_eq!(counts(&world, "t", leaders), [8; 350]);
 
     world.fence(&[NodeId(1)]);
 
-    assert_eq!(world.metadata.sets().count(), 350 * 8);
+    assert_eq!(world.metadata.sets().count(), 2 * 350 * 8);
     assert!(world.metadata.sets().all(|set| racks_of(set, 7) == 3));
-    assert_eq!(counts(&world, "t", leaders).into_iter().max(), Some(9));
+    assert_eq!(counts(&world, "t", leaders).into_iter().max(), Some(12));
     let held = counts(&world, "t", |set| set.nodes.clone());
-    assert!(held.iter().all(|it| (23..=25).contains(it)), "{held:?}");
+    // The nodes differ from the mean by one set, which has four partitions.
+    assert!(held.iter().all(|it| (20..=28).contains(it)), "{held:?}");
 }
 
 /// Replaces the disk of a node, which loses the partitions that only it had.
@@ -230,6 +235,7 @@ fn the_set_that_replaces_a_lost_one_of_the_layout_is_prepared_once_and_kept() {
 
 #[test]
 fn an_unreplicated_topic_gets_no_new_partition_on_a_lost_shard() {
+    crate::test_world::widen_topics();
     let (mut world, id) = (World::new(2, 2), crate::Uuid::from_u128(7));
     world.apply(&Command::CreateTopic {
         name: "t".to_owned(),

@@ -29,6 +29,7 @@ fn metadata(level: u16) -> Metadata {
             room: None,
             level,
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: None,
             remembered_defaults: None,
@@ -125,6 +126,7 @@ fn only_the_partitions_that_were_named_move_and_all_keep_their_streams_and_shard
 
 #[test]
 fn partitions_in_the_same_state_share_their_sets() {
+    crate::test_world::widen_topics();
     let mut known = metadata(MetadataVersion::LATEST.level());
     create(&mut known, "u", 7);
 

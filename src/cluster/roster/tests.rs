@@ -22,6 +22,7 @@ fn register(known: &mut Metadata, node: u16, level: u16) -> Result<(), Refusal> 
         room: None,
         level,
         rack: None,
+        directories: Vec::new(),
         relaxes_by_default: false,
         cleanup_defaults: None,
         remembered_defaults: None,

@@ -135,6 +135,7 @@ fn excluded_and_deferred_partitions_stay() {
 
 #[test]
 fn a_switch_is_refused_after_a_change_of_its_set_or_a_restart_and_when_it_is_repeated() {
+    crate::test_world::widen_topics();
     let changes: [fn(&mut World, &ShardSwitch); 3] = [
         |world, _| world.fence(&[NodeId(3)]),
         |world, _| {

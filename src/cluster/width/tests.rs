@@ -13,6 +13,8 @@ struct Nodes {
     world: World,
     count: u16,
     has_added_shards: bool,
+    /// `Registration::directories` of a standalone node.
+    directories: Vec<u16>,
 }
 
 impl Nodes {
@@ -25,6 +27,7 @@ impl Nodes {
             world,
             count,
             has_added_shards: false,
+            directories: Vec::new(),
         };
         if count == 1 {
             nodes.resize(FIRST, shards);
@@ -44,7 +47,10 @@ impl Nodes {
     fn placement(&self) -> Placement {
         let (replicas, kind) = (Replicas::Factor(3), kind());
         match self.count {
-            1 => Placement::Spread,
+            1 => Placement::Local {
+                working: (0..32).map(ShardId).collect(),
+                directories: self.directories.clone(),
+            },
             _ => Placement::Replicated { replicas, kind },
         }
     }
@@ -140,19 +146,20 @@ fn configs_of(width: Option<u16>) -> Overrides {
 }
 
 #[test]
-fn a_new_topic_has_a_shard_for_each_32_partitions_and_at_least_two_unless_it_sets_its_width() {
+fn a_new_topic_has_a_shard_for_each_128_partitions_on_a_node_unless_it_sets_its_width() {
+    // The widths are those on one, three and five nodes, where a node has 3/5 of the replicas.
     let cases = [
-        (12, None, 2),
-        (64, None, 2),
-        (65, None, 3),
-        (5_000, None, 32),
-        (64, Some(0), 2),
-        (64, Some(1), 1),
-        (120, Some(8), 8),
-        (320, Some(500), 32),
+        (12, None, [1, 1, 1]),
+        (128, None, [1, 1, 1]),
+        (129, None, [2, 2, 1]),
+        (5_000, None, [32, 32, 24]),
+        (64, Some(0), [1, 1, 1]),
+        (300, Some(1), [1, 1, 1]),
+        (120, Some(8), [8, 8, 8]),
+        (320, Some(500), [32, 32, 32]),
     ];
-    for count in [1, 3, 5] {
-        for (partitions, key, width) in cases {
+    for (partitions, key, widths) in cases {
+        for (count, width) in [1, 3, 5].into_iter().zip(widths) {
             let mut nodes = Nodes::new(count, 32);
 
             nodes.create("t", partitions, key);
@@ -160,6 +167,29 @@ fn a_new_topic_has_a_shard_for_each_32_partitions_and_at_least_two_unless_it_set
             assert_eq!(nodes.widths("t"), [width].into(), "{count}, {partitions}");
             assert_eq!(nodes.settle(), 0, "{count}, {partitions}");
         }
+    }
+}
+
+#[test]
+fn a_new_topic_has_a_shard_in_each_data_directory_unless_it_sets_its_width() {
+    // Shards were moved, so that the directories have different numbers of them.
+    let directories = vec![0, 0, 0, 0, 0, 5, 5, 7];
+    for count in [1, 3] {
+        let mut nodes = Nodes::new(count, 8);
+        nodes.directories.clone_from(&directories);
+        for node in nodes.all().into_iter().filter(|_| count > 1) {
+            nodes.world.fence(&[node]);
+            (nodes.world).start_with(node, |it| it.directories.clone_from(&directories));
+        }
+
+        let topics = [("a", None), ("b", None), ("narrow", Some(1))].map(|(name, width)| {
+            nodes.create(name, 36, width);
+            let shards = nodes.counts(FIRST, name).into_iter();
+            Vec::from_iter(shards.map(|(shard, _)| directories[usize::from(shard)]))
+        });
+
+        assert_eq!(topics[..2], [[0, 5, 7]; 2], "{count} nodes");
+        assert_eq!(topics[2].len(), 1, "{count} nodes");
     }
 }
 
@@ -173,7 +203,7 @@ fn different_topics_lie_on_different_shards_and_the_nodes_lead_as_many_partition
         let known = &nodes.world.metadata;
         let loads = (0..32).map(|it| known.load(ShardId(it)));
         let most = loads.max().expect("there are shards");
-        assert!(most <= partitions.div_ceil(2) + u32::from(count), "{most}");
+        assert!(most <= partitions + u32::from(count), "{most}");
         let leaders = known.topics().flat_map(|it| it.partitions());
         let leaders = Vec::from_iter(leaders.filter_map(|it| known.leader_of(it)));
         let led = |node| leaders.iter().filter(|it| it.0 == node).count();
@@ -189,7 +219,7 @@ fn added_partitions_stay_on_the_topics_shards_until_they_are_due_another() {
         let mut nodes = Nodes::new(count, 8);
         nodes.create("t", 12, None);
 
-        let widths = [64, 100].map(|total| {
+        let widths = [128, 400].map(|total| {
             let (id, placement) = (nodes.world.id("t"), nodes.placement());
             nodes.apply(&Command::CreatePartitions {
                 id,
@@ -199,7 +229,7 @@ fn added_partitions_stay_on_the_topics_shards_until_they_are_due_another() {
             nodes.widths("t")
         });
 
-        assert_eq!(widths, [[2].into(), [4].into()]);
+        assert_eq!(widths, [[1].into(), [4].into()]);
     }
 }
 
@@ -216,7 +246,7 @@ fn a_listed_assignment_and_a_reassignment_keep_the_width() {
         kind: kind(),
     });
 
-    assert!(nodes.widths("t") == [2].into() && nodes.has_direct_links());
+    assert!(nodes.widths("t") == [1].into() && nodes.has_direct_links());
 }
 
 #[test]
@@ -244,7 +274,7 @@ fn moves_give_a_topic_the_width_that_it_sets_and_leave_other_topics_alone() {
 fn added_shards_get_whole_parts_of_topics_so_that_none_gets_wider() {
     for count in [1, 3] {
         let mut nodes = Nodes::new(count, 2);
-        (0..4).for_each(|it| nodes.create(&format!("t{it}"), 48, None));
+        (0..4).for_each(|it| nodes.create(&format!("t{it}"), 192, None));
 
         (nodes.all().into_iter()).for_each(|node| nodes.resize(node, 8));
         nodes.has_added_shards = true;

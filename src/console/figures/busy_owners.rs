@@ -4,11 +4,7 @@ use std::collections::BTreeMap;
 
 use super::node::ShardFigures;
 use thalweg_base::ShardId;
-
-/// A core that spends this share of its time in turns has queues.
-const BUSY_LOAD: f64 = 0.75;
-/// A core below this share could take over some of that work.
-const SPARE_LOAD: f64 = 0.4;
+use thalweg_base::limits::{BUSY_CORE_LOAD, SPARE_CORE_LOAD};
 
 /// A topic with traffic on this node.
 pub(super) struct ActiveTopic {
@@ -31,10 +27,10 @@ pub(super) fn find(topics: &[ActiveTopic], shards: &[ShardFigures]) -> Vec<bool>
     let is_busy = |topic: &ActiveTopic| {
         // A light topic beside a heavy one is not the cause.
         let is_busy_with_it = |owner: &ShardId| {
-            loads.get(owner) >= Some(&BUSY_LOAD) && 2 * share(topic) > heaviest[owner]
+            loads.get(owner) >= Some(&BUSY_CORE_LOAD) && 2 * share(topic) > heaviest[owner]
         };
         let is_spare =
-            |(id, load): (&ShardId, &f64)| *load < SPARE_LOAD && !topic.owners.contains(id);
+            |(id, load): (&ShardId, &f64)| *load < SPARE_CORE_LOAD && !topic.owners.contains(id);
         topic.owners.iter().any(is_busy_with_it) && loads.iter().any(is_spare)
     };
     topics.iter().map(is_busy).collect()

@@ -34,6 +34,13 @@ impl Reads {
         rows: &[LocatedRow],
         stretches: Stretches,
     ) -> Option<ReadDone> {
+        if let Some((first, last)) = rows.first().zip(rows.last()) {
+            match token.reader() {
+                Reader::Fetch => self.lag.on_consumer_read(first.start(), last.start()),
+                Reader::CatchUp => self.lag.on_follower_read(first.start()),
+                _ => {}
+            }
+        }
         if let Some(slices) = all_cached(view, rows) {
             let (result, stretch_weight) = (Ok(slices), stretches.weight() as u32);
             return Some(ReadDone {
@@ -181,15 +188,12 @@ impl Reads {
             Some(_) if number == cached_from.segment => cached_from.at,
             Some(_) | None => 0,
         };
+        self.has_used_windows = true;
         let (id, bytes) = match self.windows.seek(entry, readable) {
             Lookup::Checked(payload) => return Source::Memory(payload),
             Lookup::Cached(id, bytes) => (id, Some(bytes)),
-            Lookup::Loading(id) => {
-                self.record_miss(view, entry);
-                (id, None)
-            }
+            Lookup::Loading(id) => (id, None),
             Lookup::Miss => {
-                self.record_miss(view, entry);
                 return Source::Disk(cover_within(ranges, view.catalog, entry, READ_COST_BYTES));
             }
         };
@@ -199,11 +203,6 @@ impl Reads {
             ranges.push(Range::window(view.catalog, id, start, bytes));
             ranges.len() - 1
         }))
-    }
-
-    fn record_miss(&mut self, view: &ReadView<'_>, entry: &LocatedRow) {
-        let behind = view.horizon.segment.saturating_sub(entry.segment);
-        self.tail_missed |= behind <= self.near_segments;
     }
 
     fn read_windows(&mut self, catalog: &mut Catalog, reader: Reader) {

@@ -16,6 +16,7 @@ mod ahead;
 mod checked;
 mod damaged;
 mod fetching;
+mod lag;
 mod prefixes;
 mod truncation;
 mod unfolding;

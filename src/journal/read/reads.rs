@@ -20,6 +20,7 @@ use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
 use thalweg_base::{ByteCount, IdMap, Position, Ticks};
 use thalweg_runtime::{DiskDone, DiskError, DiskOutput, FileId, Ticket};
 
+use super::lag::ReaderLag;
 use super::plan::{LocatedRow, PlanError, Planner, Query};
 use super::prefixes::{PrefixRead, Prefixes};
 use super::ranges::{ChecksumBudget, PendingRead, block_of, file_of};
@@ -71,10 +72,10 @@ pub struct Reads {
     pub unfolded: Unfolded,
     /// Parts being unfolded, and the queries that wait for each.
     pub unfolding: HashMap<FoldId, (Unfolding, Vec<Query>)>,
-    /// The number of segments that the tail cache holds at its maximum size. A miss within that
-    /// distance sets `tail_missed`.
-    pub near_segments: u32,
-    pub tail_missed: bool,
+    /// How far readers are behind, and whether any has looked into `windows` in this turn. They
+    /// decide the sizes of the caches.
+    pub lag: ReaderLag,
+    pub has_used_windows: bool,
     /// The cold cache: segment windows shared by lagging readers.
     pub windows: Windows,
     /// The numbers of reads served from memory, and of reads that waited for the disk.
@@ -129,7 +130,6 @@ pub struct Reads {
 
 impl Reads {
     pub fn new(settings: Settings) -> Self {
-        let near = settings.cache_bytes.0 / settings.segment_bytes.0.max(1);
         Self {
             windows: Windows::new(settings.segment_bytes),
             hits: 0,
@@ -142,8 +142,8 @@ impl Reads {
             peeks_in_flight: 0,
             prefixes: Prefixes::default(),
             unwritten_from: SegmentPosition::default(),
-            near_segments: near as u32,
-            tail_missed: false,
+            lag: ReaderLag::default(),
+            has_used_windows: false,
             pages: PageCache::default(),
             unfolded: Unfolded::default(),
             unfolding: HashMap::new(),

@@ -5,9 +5,10 @@
 //! nothing. So the caches start small and grow by memory that another thread has pre-faulted,
 //! within a bounded share of CPU time (`Urgency`).
 //!
-//! Like the page cache, a broker's tail cache grows until it holds all retained records or reaches
-//! its limit, since they may be read later (`keeps_unread`). Otherwise, the caches grow above their
-//! floors only while reads miss.
+//! Memory follows need. The tail cache keeps a short tail, its *floor*, and beyond that only what
+//! its slowest reader has yet to read. For example, a consumer that stays 400 MB behind makes it
+//! grow to 500 MB. When that consumer has caught up or left, the cache shrinks to its floor again.
+//! Without consumers it does not grow.
 //!
 //! Two caches share the limit: the tail cache, and the cold cache of windows read for lagging
 //! readers. Once all memory is assigned, the tail cache may take from the cold cache down to its
@@ -19,7 +20,7 @@
 //! floors at all times.
 
 use thalweg_base::limits::{
-    CACHE_FLOOR_BYTES, CACHE_START_BYTES, COLD_FLOOR_BYTES, READY_BYTES_MAX,
+    CACHE_FLOOR_BYTES, CACHE_START_BYTES, COLD_FLOOR_BYTES, READY_BYTES_MAX, UNUSED_MEMORY_WAIT,
 };
 use thalweg_base::{ByteCount, Span, Ticks};
 use thalweg_runtime::{BlockPool, SharedCounters, Urgency};
@@ -36,24 +37,36 @@ const GROWTH_FACTOR: u64 = 4;
 const SHRINK_INTERVAL: Span = Span::millis(20);
 /// How often an idle shard with memory to give back checks whether that is needed.
 const PRESSURE_POLL_INTERVAL: Span = Span::millis(100);
-/// How long the tail cache counts as too small after a miss.
-const MISS_WINDOW: Span = Span::seconds(1);
+/// The tail cache keeps 1/4 more than its slowest reader needs, so that it grows before a miss.
+const LAG_MARGIN_SHARE: u64 = 4;
 
 /// Cache evictions and misses since the last sizing update.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Demand {
     /// Bytes evicted from the tail cache.
     pub tail_evicted: u64,
-    /// A read missed the cache but would have hit at its maximum size.
-    pub tail_missed: bool,
+    /// The most bytes by which a read was behind the tail, if a cache of the maximum size would
+    /// have had it.
+    pub lag: u64,
+    /// The bytes that have arrived since all consumers paused.
+    pub unread: u64,
     /// Bytes of the tail cache's limit used by the indexes of sealed segments.
     pub tail_indexes: u64,
+    /// Whether a read looked for a window in the cold cache.
+    pub cold_used: bool,
     /// Whether the cold cache evicted a window.
     pub cold_full: bool,
     /// Bytes read from disk again after the cold cache had evicted them.
     pub cold_reread: u64,
     /// Bytes of the budget that hold no records (`Memory::borrowed`).
     pub borrowed: u64,
+}
+
+/// What the readers have needed in one `UNUSED_MEMORY_WAIT`.
+#[derive(Clone, Copy, Debug, Default)]
+struct Need {
+    lag: u64,
+    cold_used: bool,
 }
 
 /// The memory budget of one cache.
@@ -64,6 +77,8 @@ struct Budget {
     step: u64,
     /// Bytes of growth requested but not yet granted.
     pending: u64,
+    /// The most that its readers have lately needed.
+    needed: u64,
 }
 
 impl Budget {
@@ -76,6 +91,16 @@ impl Budget {
     /// Requests enough growth to raise the limit to `bytes`.
     fn request_up_to(&mut self, bytes: u64) {
         self.pending = self.pending.max(bytes.saturating_sub(self.limit));
+    }
+
+    /// Sets what the readers need, and drops the requests beyond that.
+    fn set_needed(&mut self, bytes: u64) {
+        self.needed = bytes;
+        self.pending = self.pending.min(bytes.saturating_sub(self.limit));
+    }
+
+    fn has_unneeded_step(&self) -> bool {
+        self.limit.saturating_sub(self.needed) >= self.step
     }
 
     fn wants_step(&self) -> bool {
@@ -133,10 +158,9 @@ pub struct Growth {
     tail: Budget,
     cold: Budget,
     quota: Quota,
-    /// The time until which the tail cache counts as too small.
-    missed_until: Ticks,
-    /// Whether the tail cache grows even without misses.
-    pub keeps_unread: bool,
+    /// The needs of the current and of the previous period, and the end of the current one.
+    needs: [Need; 2],
+    period_end: Ticks,
     /// The earliest time for the next shrink step.
     shrink_at: Ticks,
     updated_at: Ticks,
@@ -175,6 +199,7 @@ impl Growth {
                 floor,
                 step,
                 pending: 0,
+                needed: floor,
             }
         };
         let tail = part(CACHE_FLOOR_BYTES, share.0 - share.0 / 8);
@@ -183,8 +208,8 @@ impl Growth {
             tail,
             cold,
             quota: Quota::new(counters, share.0, tail.floor + cold.floor),
-            missed_until: now,
-            keeps_unread: false,
+            needs: Default::default(),
+            period_end: now + UNUSED_MEMORY_WAIT,
             shrink_at: now,
             updated_at: now,
             was_cold: false,
@@ -226,7 +251,7 @@ impl Growth {
     /// shard when memory gets low, or when another shard wants its share back.
     #[inline]
     pub fn wake_at(&self) -> Option<Ticks> {
-        if self.quota.is_exceeded() {
+        if self.quota.is_exceeded() || self.has_unneeded_step() {
             return Some(self.shrink_at);
         }
         let has_excess = self.tail.excess() + self.cold.excess() > 0;
@@ -248,13 +273,30 @@ impl Growth {
         self.shrink_at = now + SHRINK_INTERVAL;
     }
 
+    fn has_unneeded_step(&self) -> bool {
+        self.tail.has_unneeded_step() || self.cold.has_unneeded_step()
+    }
+
+    /// Shrinks each cache by one step, if its readers no longer need that.
+    #[cold]
+    fn shrink_to_need(&mut self, now: Ticks) {
+        for part in [&mut self.tail, &mut self.cold] {
+            part.limit -= part.step * u64::from(part.has_unneeded_step());
+        }
+        self.shrink_at = now + SHRINK_INTERVAL;
+    }
+
     /// Adjusts the cache limits to `demand`, as far as memory is available.
     #[inline]
     pub fn update(&mut self, now: Ticks, demand: Demand) {
         self.updated_at = now;
         let is_short = self.pool.is_short();
         if !is_short {
-            self.request(now, demand);
+            self.request(demand);
+        }
+        let lag = self.follow_need(now, demand);
+        if self.has_unneeded_step() && now >= self.shrink_at {
+            self.shrink_to_need(now);
         }
         // Whole steps keep most turns from changing the counters that the shards share.
         let wanted = self.tail.wanted() + self.cold.wanted() + demand.borrowed;
@@ -268,22 +310,40 @@ impl Growth {
             }
         } else if self.tail.wants_step() || self.cold.wants_step() {
             self.take_from_cold();
-            self.grant(now < self.missed_until);
+            self.grant(lag > self.tail.limit);
         }
     }
 
+    /// Updates what the caches need, and returns the recent lag of the slowest reader.
     #[inline]
-    fn request(&mut self, now: Ticks, demand: Demand) {
-        if demand.tail_missed {
-            self.missed_until = now + MISS_WINDOW;
+    fn follow_need(&mut self, now: Ticks, demand: Demand) -> u64 {
+        if now >= self.period_end {
+            self.needs = [Need::default(), self.needs[0]];
+            self.period_end = now + UNUSED_MEMORY_WAIT;
+            self.pool.release_unused(now);
         }
+        let [current, previous] = &mut self.needs;
+        current.lag = current.lag.max(demand.lag);
+        current.cold_used |= demand.cold_used;
+        let lag = current.lag.max(previous.lag);
+        let longest = lag.max(demand.unread);
+        let records = self.tail.floor.max(longest + longest / LAG_MARGIN_SHARE);
+        self.tail.set_needed(records + demand.tail_indexes);
+        self.cold
+            .set_needed(match current.cold_used || previous.cold_used {
+                true => u64::MAX,
+                false => self.cold.floor.min(CACHE_START_BYTES.0),
+            });
+        lag
+    }
+
+    #[inline]
+    fn request(&mut self, demand: Demand) {
         if demand.tail_evicted > 0 {
             // With small batches the indexes alone can fill the floor.
             self.tail
                 .request_up_to(self.tail.floor + demand.tail_indexes);
-            if self.keeps_unread || now < self.missed_until {
-                self.tail.request(demand.tail_evicted);
-            }
+            self.tail.request(demand.tail_evicted);
         }
         if demand.cold_full {
             self.cold.request_up_to(self.cold.floor);

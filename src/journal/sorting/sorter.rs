@@ -115,6 +115,12 @@ impl Sorter {
         self.job.is_some()
     }
 
+    /// Returns the segment that is being sorted.
+    #[inline]
+    pub fn segment(&self) -> Option<u32> {
+        self.job.as_ref().map(|job| job.segment)
+    }
+
     /// Returns whether `continue_survey` must be called in every turn.
     #[inline]
     pub fn is_surveying(&self) -> bool {

@@ -38,6 +38,33 @@ fn every_flushed_entry_survives_any_crash() {
     }
 }
 
+#[test]
+fn four_large_groups_are_in_flight_but_only_two_small_ones_and_any_crash_is_recovered() {
+    let settings = Settings {
+        segment_bytes: ByteCount::mib(8),
+        chunk_bytes: ByteCount::mib(2),
+        ..settings()
+    };
+    for seed in 0..16 {
+        let (length, expected) = [(1_000, 2), (300_000, 4)][seed as usize % 2];
+        let mut world = World::with(seed, settings);
+        // These writes take no time, which shows that the device is fast.
+        for _ in 0..3 {
+            world.stage_retrying(16, 1, 300_000);
+            world.settle();
+        }
+
+        for _ in 0..6 {
+            world.stage(16, 1, length).expect("the journal has space");
+            world.turn();
+        }
+
+        assert_eq!(world.journal.writer.appender.in_flight(), expected);
+        (0..seed / 4).for_each(|_| _ = world.step());
+        world.crash_and_reopen();
+    }
+}
+
 /// Returns settings with segments so small that they are constantly sealed, checkpointed and freed.
 fn small() -> Settings {
     Settings {

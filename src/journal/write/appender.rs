@@ -327,6 +327,15 @@ impl Appender {
         Some((group, durable))
     }
 
+    /// Returns the length of the group to write next: the oldest queued one, or the open one.
+    pub fn next_write_bytes(&self) -> usize {
+        let queued = self
+            .groups
+            .iter()
+            .find(|it| it.progress == Progress::Queued);
+        queued.map_or_else(|| self.open_bytes(), |it| it.bytes.len())
+    }
+
     pub fn has_queued(&self) -> bool {
         let queued = |group: &SealedGroup| group.progress == Progress::Queued;
         self.groups.iter().any(queued)

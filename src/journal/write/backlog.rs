@@ -14,6 +14,8 @@ const BACKLOG_TIME: Span = Span::millis(100);
 const MEASURED_BYTES_MIN: u64 = 256 << 10;
 /// The limit before the first large write. It doubles with each on a fast device.
 const UNMEASURED_LIMIT: u64 = 2 << 20;
+/// The limit from which a device counts as fast.
+const FAST_LIMIT: u64 = 8 << 20;
 /// The duration of a write stands for the device's for this long after its end.
 const LAST_WRITE_MAX: Span = Span::millis(250);
 
@@ -52,6 +54,13 @@ impl DeviceSpeed {
         } else {
             self.limit
         }
+    }
+
+    /// Returns whether the device has lately written at least 80 MB a second. On a slower one, more
+    /// writes in flight would only make each take longer.
+    #[inline]
+    pub fn is_fast(&self) -> bool {
+        self.limit >= FAST_LIMIT
     }
 
     /// Returns how long a write takes now, and for how long none has ended. `began` is the start of

@@ -11,6 +11,11 @@ use super::checkpoint::Round;
 use super::pacer::{PACED_BYTES_MAX, Totals};
 use super::writer::{Purpose, Writer};
 
+/// On a fast device, twice as many groups may be in flight if the next has this size. The one
+/// journal of a topic then gives the device as much to do as two. A smaller group waits instead,
+/// and collects more entries for its flush.
+const LARGE_GROUP_BYTES: ByteCount = ByteCount::kib(256);
+
 impl Writer {
     fn track(&mut self, purpose: Purpose, tickets: &mut Tickets) -> Ticket {
         let ticket = tickets.allocate();
@@ -25,7 +30,7 @@ impl Writer {
         if self.appender.is_empty() && self.appender.groups.is_empty() && !self.is_seal_due(now) {
             return;
         }
-        while self.appender.in_flight() < self.groups_in_flight {
+        while self.has_capacity_for_next_group() {
             let full = self.appender.unflushed.is_full();
             if full || (!self.appender.has_queued() && !self.seal_if_due(now)) {
                 break;
@@ -68,6 +73,15 @@ impl Writer {
                 durable,
             });
         }
+    }
+
+    #[inline]
+    fn has_capacity_for_next_group(&self) -> bool {
+        let in_flight = self.appender.in_flight();
+        in_flight < self.groups_in_flight
+            || in_flight < 2 * self.groups_in_flight
+                && self.speed.is_fast()
+                && self.appender.next_write_bytes() >= LARGE_GROUP_BYTES.as_usize()
     }
 
     /// Seals the open group if its rows are due, or as an empty seal after an idle period.

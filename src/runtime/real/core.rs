@@ -15,6 +15,7 @@ use super::net::Net;
 use super::ring::{Completion, Ring};
 use super::stats::Stats;
 use super::timer::Timer;
+use crate::core_load::BusyTime;
 use crate::event::Actions;
 use crate::machine::Machine;
 use crate::shared::SharedCounters;
@@ -35,16 +36,18 @@ pub(super) struct HostedShard<M: Machine> {
     pub(super) stopped: Option<u8>,
     /// Whether the shard has metrics to publish, and they have a reader.
     pub(super) metrics_stale: bool,
+    pub(super) busy_time: BusyTime,
 }
 
 impl<M: Machine> HostedShard<M> {
-    pub(super) fn new(id: ShardId, machine: M) -> Self {
+    pub(super) fn new(id: ShardId, machine: M, counters: &SharedCounters) -> Self {
         Self {
             id,
             machine,
             wake_at: None,
             stopped: None,
             metrics_stale: false,
+            busy_time: BusyTime::of(id, counters),
         }
     }
 }
@@ -92,6 +95,7 @@ pub(super) struct Core<M: Machine> {
     pub(super) completions: VecDeque<Completion>,
     /// The start of the current turn, or `None` if the core has been idle since the last one.
     pub(super) turn_began: Option<Ticks>,
+    pub(super) busy_time_due_at: Ticks,
     /// Whether this turn serves only small requests. Deferred work gets the next turn.
     pub(super) is_small_turn: bool,
     /// Whether this turn does bulk socket I/O. Timer-driven work then gets the next turn.

@@ -5,7 +5,10 @@ use super::error::RunError;
 use super::ring::Until;
 use crate::machine::Machine;
 use crate::system;
-use thalweg_base::Ticks;
+use thalweg_base::{Span, Ticks};
+
+/// How often a working core publishes its CPU time, which takes a system call.
+const BUSY_TIME_INTERVAL: Span = Span::millis(10);
 
 impl<M: Machine> Core<M> {
     /// Publishes the shard metrics that are due, and returns when the next ones are.
@@ -76,6 +79,11 @@ impl<M: Machine> Core<M> {
             if let Some(stats) = self.stats.of(shard.id) {
                 stats.note_turn(now.since(began));
             }
+        }
+        if now >= self.busy_time_due_at {
+            self.busy_time_due_at = now + BUSY_TIME_INTERVAL;
+            let total = Span(system::thread_time().as_nanos() as u64);
+            (self.shards.iter()).for_each(|shard| shard.busy_time.raise_to(total));
         }
     }
 

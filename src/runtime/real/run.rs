@@ -394,7 +394,7 @@ where
         })?;
         // An empty journal reports no progress at all.
         plan.stats.set_boot_progress(id, 1, 1);
-        shards.push(HostedShard::new(id, machine));
+        shards.push(HostedShard::new(id, machine, pool.counters()));
     }
     let disks = Disks::new(homes, pool, plan.helper.0);
     #[cfg(any(test, feature = "faults"))]
@@ -418,6 +418,7 @@ where
         stats: plan.stats,
         completions: VecDeque::new(),
         turn_began: None,
+        busy_time_due_at: system::ticks(),
         is_small_turn: false,
         is_bulk_turn: false,
     })

@@ -37,7 +37,7 @@ pub use faults::{DiskFaults, Plant, Tally};
 pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
-pub use slowness::{DiskSpeed, Interface, LinkLoss, Stalls};
+pub use slowness::{CoreLoad, DiskSpeed, Interface, LinkLoss, Stalls, changing_load};
 pub use store::{Bucket, SimStore, StoreFaults};
 pub use tls::SimulatedTls;
 pub use world::{BootFailure, Notice, SocketId, TurnTimes, World};

@@ -2,7 +2,7 @@
 
 use crate::disk::DiskOp;
 use thalweg_base::random::Random;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{ShardId, Span, Ticks};
 
 /// The bytes in one TCP segment.
 const SEGMENT_BYTES: usize = 1_400;
@@ -114,4 +114,13 @@ impl LinkLoss {
             .count();
         Span(RETRANSMIT_WAIT.0 * ((1 << losses.saturating_sub(is_busy.into())) - 1))
     }
+}
+
+/// Gives the percentage of its time that the core of a shard is busy.
+pub type CoreLoad = fn(ShardId, Ticks) -> u64;
+
+/// A `CoreLoad` that makes each core idle, half busy or saturated, for 700 ms at a time.
+pub fn changing_load(shard: ShardId, now: Ticks) -> u64 {
+    let phase = now.0 / Span::millis(700).0;
+    50 * Random::with_seed(phase << 16 | u64::from(shard.0)).below(3)
 }

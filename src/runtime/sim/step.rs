@@ -77,6 +77,7 @@ impl<M: Machine> World<M> {
             self.schedule(self.core_free_at[core], Due::Turn(slot));
             return None;
         }
+        self.count_busy_time();
         let now = self.clocks();
         let state = &mut self.slots[slot];
         state.turn_is_due = false;
@@ -98,6 +99,19 @@ impl<M: Machine> World<M> {
         self.turns += 1;
         self.core_free_at[core] = self.now + Span(self.latency_rng.below(5_000) * (1 + events));
         self.perform(slot)
+    }
+
+    fn count_busy_time(&mut self) {
+        let since = std::mem::replace(&mut self.busy_counted_at, self.now);
+        let Some(percent_of) = self.core_load else {
+            return;
+        };
+        for (slot, busy_time) in self.slots.iter().zip(&self.busy_times) {
+            let percent = percent_of(slot.shard, self.now);
+            busy_time.raise_to(Span(
+                busy_time.get().0 + self.now.since(since).0 * percent / 100,
+            ));
+        }
     }
 
     /// Executes and clears `self.actions`.

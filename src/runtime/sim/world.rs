@@ -16,6 +16,7 @@ use super::network::{Link, NetworkFaults, Packet};
 use super::queue::EventQueue;
 use super::store::{SimStore, StoreStep};
 use crate::block::BlockPool;
+use crate::core_load::BusyTime;
 use crate::disk::Ticket;
 use crate::event::{Actions, Bound, ConnectionId, Dial, Event, ListenerId};
 use crate::machine::{Boot, Machine};
@@ -134,6 +135,11 @@ pub struct World<M: Machine> {
     wall_base: i64,
     /// The times at which the process is not run, as under a CPU quota.
     pub throttle: Option<super::slowness::Stalls>,
+    /// How busy the cores appear to the shards. Turns take no longer for that.
+    pub core_load: Option<super::slowness::CoreLoad>,
+    /// The counters of `core_load` by shard, and the time up to which they have counted.
+    pub(super) busy_times: Vec<BusyTime>,
+    pub(super) busy_counted_at: Ticks,
     /// Whether the simulated kernel reports the wall clock as synchronised.
     pub is_clock_synchronised: bool,
     /// How far this process's monotonic clock is ahead of the world's.
@@ -229,6 +235,9 @@ impl<M: Machine> World<M> {
             last_received: Bytes::new(),
             pool: BlockPool::default(),
             throttle: None,
+            core_load: None,
+            busy_times: Vec::new(),
+            busy_counted_at: Ticks(0),
             latency_rng: seeds.fork(2),
             network_rng: seeds.fork(3),
             bug_rng: seeds.fork(4),
@@ -315,6 +324,9 @@ impl<M: Machine> World<M> {
         let shards: Vec<ShardId> = self.slots.iter().map(|slot| slot.shard).collect();
         let now = self.clocks();
         let pool = self.pool.clone().with_counters(SharedCounters::default());
+        self.busy_times =
+            Vec::from_iter(shards.iter().map(|it| BusyTime::of(*it, pool.counters())));
+        self.busy_counted_at = self.now;
         for slot in &mut self.slots {
             let ops_left = dies_at.and_then(|(shard, op)| (shard == slot.shard).then_some(op));
             let mut directory = slot.disk.directory(self.pool.clone(), ops_left);

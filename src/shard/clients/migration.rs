@@ -1,10 +1,11 @@
-//! Migration of connections to the shard that owns the partitions they ask for.
+//! Migration of connections to the shard that owns their partitions, or away from a busy one.
 //!
 //! `connection::steering` decides the target. A connection migrates when it is idle: no more
 //! requests are read, outstanding replies are sent, the driver detaches the socket, and one message
 //! carries socket and state to the target. Bytes that the client sends meanwhile stay in the
 //! socket's buffer, or travel along if they were received already.
 
+use crate::connection::steering::RoutedRequest;
 use crate::message::{Message, MigratingConnection};
 use crate::turn::Turn;
 use thalweg_base::ShardId;
@@ -27,7 +28,7 @@ pub struct RoutingCounts {
 
 impl Clients {
     /// Counts a request that clients route by leader or coordinator, and decides whether its
-    /// connection should migrate to the owning shard. Returns true if so; the connection is then
+    /// connection should migrate to another shard. Returns true if so; the connection is then
     /// not read, and migrates once its replies are sent.
     pub fn note_routed(
         &mut self,
@@ -46,6 +47,7 @@ impl Clients {
             self.routing.forwarded += 1;
         }
         let (local, now, migrates) = (turn.shard_id, turn.now.ticks, self.layout.migrates());
+        let connections = self.connections.count();
         let Some(connection) = self.connections.get_mut(id) else {
             return false;
         };
@@ -57,7 +59,14 @@ impl Clients {
         if !migrates || connection.migrate_to.is_some() {
             return false;
         }
-        connection.migrate_to = connection.steering.note(owner, local, now);
+        let request = RoutedRequest {
+            owner: owner.unwrap_or(local),
+            local,
+            connections,
+            at: now,
+        };
+        self.core_loads.update(now);
+        connection.migrate_to = connection.steering.note(request, &mut self.core_loads);
         connection.migrate_to.is_some()
     }
 

@@ -32,6 +32,7 @@ use crate::config::ShardConfig;
 use crate::config::layout::Layout;
 use crate::config::security::SecurityConfig;
 use crate::connection::QuotaKey;
+use crate::connection::core_loads::CoreLoads;
 use crate::reservation::Reservation;
 use crate::turn::Turn;
 use thalweg_admin::InForce;
@@ -54,6 +55,7 @@ pub struct Clients {
     pub quotas: ConnectionQuotas,
     pub routing: RoutingCounts,
     pub counts: ConnectionCounts,
+    core_loads: CoreLoads,
     pub listeners: Listeners,
     security: Arc<SecurityConfig>,
     /// The connections that have not completed their login, oldest first.
@@ -88,6 +90,7 @@ impl Clients {
             quotas,
             routing: RoutingCounts::default(),
             counts: ConnectionCounts::new(config, pool.counters()),
+            core_loads: CoreLoads::new(&config.shards, pool.counters()),
             listeners: Listeners::new(config.addresses.clone()),
             security: config.security.clone(),
             unauthenticated: BTreeSet::new(),

@@ -13,6 +13,7 @@ pub mod security;
 
 pub mod manifest;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use thalweg_admin::{BrokerConfig, InForce, Loggers, Site};
@@ -21,6 +22,7 @@ use thalweg_base::limits::{
     REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
 };
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
+use thalweg_cluster::Placement;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
 use thalweg_journal::{Journal, Settings, SortSettings};
@@ -166,6 +168,35 @@ impl ShardConfig {
         let directory = self.log_dirs.get(usize::from(shard.0));
         let first = self.log_dirs.iter().position(|it| Some(it) == directory);
         first.unwrap_or(0)
+    }
+
+    /// Returns `device_of` for every shard, or nothing if all are in one data directory.
+    pub(super) fn directory_numbers(&self) -> Vec<u16> {
+        if self.shards_beside(ShardId::ZERO) == self.log_dirs.len() {
+            return Vec::new();
+        }
+        Vec::from_iter(self.shards.iter().map(|it| self.device_of(*it) as u16))
+    }
+
+    /// Returns how to spread new partitions of this node over the shards that have not `failed`.
+    pub(super) fn placement_without(&self, failed: &BTreeSet<ShardId>) -> Placement {
+        let working = Vec::from_iter(
+            self.shards
+                .iter()
+                .copied()
+                .filter(|it| !failed.contains(it)),
+        );
+        if self.cluster.is_none() {
+            let directories = self.directory_numbers();
+            Placement::Local {
+                working,
+                directories,
+            }
+        } else if failed.is_empty() {
+            Placement::Spread
+        } else {
+            Placement::Among(working)
+        }
     }
 
     /// Creates a standalone configuration with Kafka's defaults.

@@ -11,15 +11,15 @@ pub mod access;
 pub mod client_library;
 pub mod client_row;
 pub mod context;
+pub mod core_loads;
 pub mod fetch_history;
 pub mod producer_samples;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
 pub mod stage_stats;
+pub mod steering;
 pub mod timings;
-
-mod steering;
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -301,6 +301,7 @@ mod tests {
             room: None,
             level: MetadataVersion::LATEST.level(),
             rack: None,
+            directories: Vec::new(),
             relaxes_by_default: false,
             cleanup_defaults: Some(topic(&[("retention.ms", retention)]).overrides),
             remembered_defaults: None,

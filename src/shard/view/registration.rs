@@ -28,6 +28,7 @@ impl BrokerView<'_> {
             room: free_space,
             level: config.level,
             rack: self.config.rack().map(str::to_owned),
+            directories: self.registered_directories(),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
             cleanup_defaults: Some(defaults.values),
             remembered_defaults: defaults.remembered,
@@ -55,11 +56,21 @@ impl BrokerView<'_> {
         });
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
             && member.listeners == self.registered_listeners(cluster.peers.config())
+            && member.directories == self.registered_directories()
             && member.remembered_defaults.is_some() == lists_remembered
             && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.
         !is_current && cluster.local_state(image) == Some(NodeState::Live)
+    }
+
+    /// An older node would drop this field from its copy of the metadata, so it waits for them.
+    fn registered_directories(&self) -> Vec<u16> {
+        let image = self.metadata.image();
+        match image.is_some_and(|it| it.has_node_below(MetadataVersion::Release0_7)) {
+            true => Vec::new(),
+            false => self.config.directory_numbers(),
+        }
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

@@ -42,7 +42,7 @@ public class Client {
     static final int PARTITIONS = 4;
     static final int RECORDS = 20_000;
     static final long PATIENCE_S = 60;
-    /** Of the part `steady`: enough that every shard of eight has some. */
+    /** The partitions of the part `steady`. */
     static final int STEADY_PARTITIONS = 16;
     static final int STEADY_REQUESTS = 2_000;
 

@@ -10,7 +10,7 @@ const { Kafka, CompressionTypes, logLevel, ConfigResourceTypes } = require('kafk
 const PARTITIONS = 4
 const RECORDS = 20_000
 const PATIENCE_MS = 60_000
-// Of the part `steady`: enough that every shard of eight has some.
+// The partitions of the part `steady`.
 const STEADY_PARTITIONS = 16
 const STEADY_REQUESTS = 600
 

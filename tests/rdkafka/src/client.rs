@@ -50,6 +50,7 @@ impl Client {
     pub fn create_topic(&self) {
         let admin: AdminClient<DefaultClientContext> = self.config.create().expect("admin client");
         let topic = NewTopic::new(&self.topic, self.partitions, TopicReplication::Fixed(1));
+        let topic = topic.set("shard.count", "2");
         let options = AdminOptions::new().operation_timeout(Some(DEADLINE));
         let made = block_on(admin.create_topics([&topic], &options)).expect("CreateTopics");
         made.into_iter().for_each(|topic| {

@@ -116,7 +116,10 @@ impl Broker {
     ) -> Result<Connection, Error> {
         const TOPIC_EXISTS: i16 = 36;
         let mut connection = Connection::open(self.address, topic)?;
-        match connection.create_topic_with(partitions, configs) {
+        // The topic lies on all shards, so that a crash meets writes in each journal.
+        let width = partitions.to_string();
+        let configs = [configs, &[("shard.count", &width)]].concat();
+        match connection.create_topic_with(partitions, &configs) {
             Ok(()) | Err(Error::Code(TOPIC_EXISTS)) => {}
             Err(error) => return Err(error),
         }

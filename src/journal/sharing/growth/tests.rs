@@ -2,7 +2,6 @@ use thalweg_runtime::Prefaulter;
 
 use super::*;
 
-const SECOND: Span = Span::seconds(1);
 const START: u64 = CACHE_START_BYTES.0;
 const FLOOR: u64 = CACHE_FLOOR_BYTES.0;
 const MIB: u64 = 1 << 20;
@@ -25,10 +24,10 @@ fn evicted(bytes: u64) -> Demand {
     }
 }
 
-/// Returns the demand of a tail cache that evicted `bytes` and had a miss.
+/// Returns the demand of a tail cache that evicted `bytes`, and has a reader far behind it.
 fn missed(bytes: u64) -> Demand {
     Demand {
-        tail_missed: true,
+        lag: PLENTY / 2,
         ..evicted(bytes)
     }
 }
@@ -36,6 +35,7 @@ fn missed(bytes: u64) -> Demand {
 /// Returns the demand of a cold cache that reread `bytes` of evicted windows.
 fn reread(bytes: u64) -> Demand {
     Demand {
+        cold_used: true,
         cold_full: true,
         cold_reread: bytes,
         ..Demand::default()
@@ -67,23 +67,55 @@ fn the_tail_grows_to_its_floor_and_then_by_a_multiple_of_evicted_bytes() {
 }
 
 #[test]
-fn the_tail_stays_at_its_floor_while_no_read_misses_it() {
+fn the_tail_stays_at_its_floor_without_a_reader() {
     let mut growth = growth(PLENTY);
 
     assert_eq!(tail_after(&mut growth, 1_000, evicted(8 * MIB)), FLOOR);
     assert_eq!(growth.cold(), START);
 }
 
+/// Applies `demand` for a span of time, and returns the limits of both caches.
+fn limits_after(growth: &mut Growth, span: Span, demand: Demand) -> (u64, u64) {
+    let end = growth.updated_at + span;
+    while growth.updated_at < end {
+        growth.update(growth.updated_at + SHRINK_INTERVAL, demand);
+    }
+    (growth.tail(), growth.cold())
+}
+
 #[test]
-fn the_tail_stops_growing_a_second_after_the_last_miss() {
+fn the_tail_follows_the_lag_of_its_slowest_reader_up_and_down() {
     let mut growth = growth(PLENTY);
-    let at_miss = tail_after(&mut growth, 1, missed(8 * MIB));
 
-    let soon = tail_after(&mut growth, 1, evicted(8 * MIB));
-    growth.update(Ticks(1) + SECOND, evicted(8 * MIB));
+    let tails = [10, 400, 2_000, 400, 0].map(|mib| {
+        let demand = Demand {
+            lag: mib * MIB,
+            ..evicted(8 * MIB)
+        };
+        let (tail, _) = limits_after(&mut growth, Span::seconds(40), demand);
+        tail.abs_diff(FLOOR.max(mib * MIB / 4 * 5))
+    });
 
-    assert!(soon > at_miss, "{soon} {at_miss}");
-    assert_eq!(growth.tail(), soon);
+    assert!(tails.iter().all(|it| *it < STEP), "{tails:?}");
+}
+
+#[test]
+fn both_caches_outlast_a_pause_of_their_readers_and_shrink_when_those_have_left() {
+    let mut growth = growth(1 << 30);
+    let demand = Demand {
+        lag: 400 * MIB,
+        tail_evicted: 8 * MIB,
+        ..reread(MIB)
+    };
+    let grown = limits_after(&mut growth, Span::seconds(20), demand);
+
+    let paused = limits_after(&mut growth, Span::seconds(14), Demand::default());
+    let (tail, cold) = limits_after(&mut growth, Span::seconds(20), Demand::default());
+
+    assert!(grown.0 > 400 * MIB && grown.1 > 400 * MIB, "{grown:?}");
+    assert_eq!(paused, grown);
+    assert!(tail < FLOOR + STEP && cold < START + STEP, "{tail} {cold}");
+    assert_eq!(growth.wake_at(), None);
 }
 
 #[test]
@@ -211,9 +243,8 @@ fn scarce_memory_goes_to_the_floors_first_and_then_to_caches_with_misses() {
 fn parts_where_memory_is_short() -> ((u64, u64), (u64, u64)) {
     let mut growth = with_prefaulting(1 << 30);
     let both = Demand {
-        cold_full: true,
-        cold_reread: 64 * MIB,
-        ..evicted(64 * MIB)
+        tail_evicted: 64 * MIB,
+        ..reread(64 * MIB)
     };
     // The clock is frozen, so demand always exceeds supply.
     while growth.tail() + growth.cold() < 320 * MIB {
@@ -223,12 +254,12 @@ fn parts_where_memory_is_short() -> ((u64, u64), (u64, u64)) {
     let (tail, cold) = (growth.tail(), growth.cold());
 
     let both_missed = Demand {
-        tail_missed: true,
+        lag: PLENTY / 2,
         ..both
     };
-    growth.update(Ticks(1) + SECOND, both_missed);
+    growth.update(Ticks(1), both_missed);
     while growth.tail() + growth.cold() < 480 * MIB {
-        growth.update(Ticks(1) + SECOND, both_missed);
+        growth.update(Ticks(1), both_missed);
         std::hint::spin_loop();
     }
     ((tail, cold), (growth.tail() - tail, growth.cold() - cold))
@@ -275,14 +306,6 @@ fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
     update_until(&mut growth, &|growth| growth.tail() >= grown);
 
     assert!(!pool.is_short());
-}
-
-#[test]
-fn a_cache_that_keeps_unread_entries_grows_without_readers() {
-    let mut growth = growth(PLENTY);
-    growth.keeps_unread = true;
-
-    assert!(tail_after(&mut growth, 100, evicted(8 * MIB)) > FLOOR + 800 * MIB);
 }
 
 /// Returns the caches of `count` shards that share `total` bytes.

@@ -21,7 +21,7 @@ const (
 	partitions = 4
 	records    = 20_000
 	patience   = 60 * time.Second
-	// Of the part `steady`: enough that every shard of eight has some.
+	// The partitions of the part `steady`.
 	steadyPartitions = 16
 	steadyRequests   = 2_000
 )

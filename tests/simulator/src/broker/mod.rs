@@ -27,6 +27,7 @@ use bytes::Bytes;
 pub use kafka_protocol::protocol::Request as Message;
 
 use thalweg_admin::Loggers;
+use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_journal::Settings;
 use thalweg_runtime::Watched;
@@ -76,6 +77,8 @@ impl Broker {
     }
 
     fn start_custom(shards: u16, faults: DiskFaults, change: fn(&mut ShardConfig)) -> Self {
+        // Small topics lie on all shards, so that their requests cross the mesh.
+        scale_down_only([Limit::PartitionsPerShard]);
         let mut broker = Self {
             world: World::new(7, shards, faults),
             shards,

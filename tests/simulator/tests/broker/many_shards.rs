@@ -26,6 +26,20 @@ fn write(broker: &mut Broker, shard: u16, bytes: u64) {
     }
 }
 
+/// Writes like `write`, beside a consumer that stays `lag` bytes behind.
+fn write_with_lag(broker: &mut Broker, shard: u16, bytes: u64, lag: u64) {
+    let (socket, partition) = (broker.connect(), broker.partition_on("t", shard));
+    for _ in 0..bytes / VALUE_BYTES as u64 {
+        let end = broker
+            .produce(socket, "t", partition, &[7; VALUE_BYTES])
+            .base_offset;
+        let from = (end - (lag / VALUE_BYTES as u64) as i64).max(0);
+        let mut request = fetch_of(&[("t", partition, from)], 0, 0);
+        request.topics[0].partitions[0].partition_max_bytes = 1;
+        broker.call(socket, &request, 11);
+    }
+}
+
 fn cached(broker: &Broker) -> Vec<u64> {
     let cached = boot::metric_by_shard(&broker.world, broker.shards, "thalweg_cache_bytes");
     assert!(cached.iter().sum::<u64>() <= CACHE_BYTES, "{cached:?}");
@@ -33,26 +47,44 @@ fn cached(broker: &Broker) -> Vec<u64> {
 }
 
 #[test]
-fn with_many_shards_a_busy_one_borrows_cache_until_the_others_are_busy() {
+fn with_many_shards_a_cache_grows_only_for_a_consumer_that_lags_or_pauses() {
     for shards in [8, 32] {
         let mut broker = start(shards, divide_cache);
         let share = CACHE_BYTES / u64::from(shards);
 
         write(&mut broker, 0, CACHE_BYTES);
-        let alone = cached(&broker);
-        for _ in 0..2 {
-            for shard in 1..shards {
-                write(&mut broker, shard, share);
-                cached(&broker);
-            }
-            broker.advance(Span::seconds(10));
-        }
-        let together = cached(&broker);
+        let unread = cached(&broker)[0];
+        write_with_lag(&mut broker, 0, CACHE_BYTES, share * 9 / 10);
+        let lagging = cached(&broker)[0];
+        broker.advance(Span::seconds(100));
+        let paused = cached(&broker)[0];
+        broker.advance(Span::seconds(30));
+        let afterwards = cached(&broker)[0];
 
-        assert!(alone[0] > CACHE_BYTES / 4, "{alone:?}");
-        let is_fair = |bytes: &u64| (share / 2..=share).contains(bytes);
-        assert!(together.iter().all(is_fair), "{together:?}");
+        assert!(unread <= share * 5 / 8, "{unread} of {share}");
+        assert!(lagging > share * 9 / 10, "{lagging} of {share}");
+        assert!(paused > share * 9 / 10, "{paused} of {share}");
+        assert!(afterwards <= share * 5 / 8, "{afterwards} of {share}");
     }
+}
+
+#[test]
+fn with_many_shards_a_new_topic_gets_one_in_each_data_directory() {
+    let mut broker = Broker::start_with(8, |config| {
+        config.log_dirs = (0..8).map(|shard| format!("disk-{}", shard / 4)).collect();
+    });
+    thalweg_base::scale::scale_down(Some(false));
+
+    broker.create_topic("t", 64);
+
+    let machine = broker.world.machine(ShardId::ZERO).expect("up");
+    let topic = machine
+        .parts()
+        .metadata
+        .topic_named("t")
+        .expect("it exists");
+    let shards = std::collections::BTreeSet::from_iter(topic.partitions().map(|it| it.shard.0));
+    assert_eq!(Vec::from_iter(shards.iter().map(|it| it / 4)), [0, 1]);
 }
 
 /// Lets every shard read from the disk beside a producer, and returns how many operations waited.

@@ -2,6 +2,7 @@
 
 use super::*;
 use thalweg_base::limits::STEERING_REQUESTS;
+use thalweg_runtime::sim::CoreLoad;
 use thalweg_shard::Layout;
 use thalweg_wire::ErrorCode;
 
@@ -52,6 +53,29 @@ fn a_connection_migrates_only_if_it_uses_one_shard() {
     }
     assert_eq!(counts(&broker, 1).migrated, 1);
     assert!(counts(&broker, 1).local > 130);
+}
+
+#[test]
+fn another_core_serves_a_connection_while_its_owner_is_busy_and_no_record_is_lost() {
+    let mut broker = Broker::start(2);
+    broker.create_topic("t", 4);
+    let (partition, socket) = (partition_of(&broker, 1), broker.connect_to(1));
+    let mut next_offset = 0;
+    let mut moves_after = |seconds: i64, load: CoreLoad| {
+        broker.world.core_load = Some(load);
+        for _ in 0..100 * seconds {
+            let response = broker.produce(socket, "t", partition, b"x");
+            assert_eq!(response.base_offset, next_offset);
+            next_offset += 1;
+            broker.advance(Span::millis(10));
+        }
+        [0, 1].map(|shard| counts(&broker, shard).migrated)
+    };
+
+    assert_eq!(moves_after(2, |shard, _| 60 * u64::from(shard.0)), [0, 0]);
+    assert_eq!(moves_after(2, |shard, _| 90 * u64::from(shard.0)), [1, 0]);
+    assert_eq!(moves_after(15, |_, _| 50), [1, 0]);
+    assert_eq!(moves_after(2, |_, _| 20), [1, 1]);
 }
 
 #[test]

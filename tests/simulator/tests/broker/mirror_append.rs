@@ -269,7 +269,7 @@ fn tens_of_thousands_of_batches_for_several_shards_are_appended_by_topic_id() {
 
 #[test]
 fn mirror_appends_and_producers_share_a_disk_that_either_could_keep_busy() {
-    const REQUESTS: i32 = 100;
+    const REQUESTS: i32 = 150;
     let large = "=".repeat(450_000);
     let mirrored = |index| {
         let mut request = append_of("t", MirrorAppend::new(0, -1), &[plain(0, &[&large])]);
@@ -303,7 +303,7 @@ fn mirror_appends_and_producers_share_a_disk_that_either_could_keep_busy() {
         assert_eq!(outcome(&response).0, 0);
         let is_waiting = |it: &&SocketId| !broker.received.contains_key(it);
         let waiting = sockets.iter().filter(is_waiting).count();
-        assert!(waiting > 20, "it has overtaken only {waiting}");
+        assert!(waiting > 30, "it has overtaken only {waiting}");
         for socket in sockets {
             assert_eq!(outcome(&broker.reply::<ProduceRequest>(socket, 9).1).0, 0);
         }

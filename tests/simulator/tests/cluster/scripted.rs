@@ -336,7 +336,7 @@ fn a_follower_appends_replicated_records_before_those_of_local_producers() {
     request.topics[0].assignments = vec![here];
     assert_eq!(cluster.create(&request), Ok(1));
     cluster.set_of("its-own", 0);
-    slow_down(&mut cluster, follower, Span::millis(20));
+    slow_down(&mut cluster, follower, Span::millis(40));
     let (capacity, large) = (
         STAGED_BYTES_MAX.0 / BATCH_BYTES,
         vec![7; BATCH_BYTES as usize],
@@ -346,7 +346,18 @@ fn a_follower_appends_replicated_records_before_those_of_local_producers() {
     cluster.until("its journal is full", |cluster| {
         let staged = counter(cluster, follower, "thalweg_journal_staged_bytes_total");
         let written = counter(cluster, follower, "thalweg_journal_written_bytes_total");
-        staged.saturating_sub(written) > STAGED_BYTES_MAX.0 - 3 * BATCH_BYTES
+        let shard = cluster
+            .net
+            .world(follower)
+            .machine(thalweg_base::ShardId::ZERO);
+        let limit = shard
+            .expect("it runs")
+            .parts()
+            .replicas
+            .journal
+            .backlog_limit();
+        // The limit follows the disk's speed, which the first writes measure.
+        written > STAGED_BYTES_MAX.0 / 2 && staged.saturating_sub(written) > limit as u64
     });
     cluster.advance(Span::millis(20));
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_base::random::Random;
+use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_runtime::sim::{
     BootFailure, DiskFaults, NetworkFaults, Notice, Plant, SocketId, Tally,
@@ -119,7 +120,13 @@ impl Run {
             config.layout = Layout::Ports;
         }
         config.defaults.memory.producers = swarm.producer_states_max.unwrap_or(usize::MAX);
-        let world = World::new(seeds.next_u64(), swarm.shards, swarm.disk);
+        let world_seed = seeds.next_u64();
+        let mut world = World::new(world_seed, swarm.shards, swarm.disk);
+        // Most runs have small topics on all shards.
+        scale_down_only((!world_seed.is_multiple_of(3)).then_some(Limit::PartitionsPerShard));
+        if world_seed.is_multiple_of(2) {
+            world.core_load = Some(thalweg_runtime::sim::changing_load);
+        }
         let producers = (1..).zip(&swarm.producers);
         let producers =
             producers.map(|(client, settings)| Producer::new(client, *settings, seeds.next_u64()));

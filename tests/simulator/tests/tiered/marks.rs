@@ -146,7 +146,9 @@ impl Scenario {
 impl Run {
     pub fn start(seed: u64, scenario: Scenario) -> Self {
         println!("{scenario:?}");
-        scale_down_only(scenario.small_limits.iter().copied());
+        // Each shard has a disk, so a topic lies on all of them, as with several data directories.
+        let wide = [Limit::PartitionsPerShard];
+        scale_down_only(scenario.small_limits.iter().copied().chain(wide));
         let machines = scenario.nodes + usize::from(scenario.events.contains(&Event::Join));
         let mut world = World::down(seed, &vec![scenario.disks.len() as u16; machines]);
         (world.cluster.nodes, world.cluster.listed) = (scenario.nodes, scenario.nodes);

@@ -246,6 +246,9 @@ impl Scenario {
         for node in 0..self.nodes() {
             let world = cluster.net.world(node);
             world.merges_pieces = true;
+            if stream(self.seed, "busy cores").one_in(2) {
+                world.core_load = Some(thalweg_runtime::sim::changing_load);
+            }
             // One machine in eight is idle, however busy the others are.
             if !random.one_in(8) {
                 world.turn_delay_max = turn_delay_max;

@@ -23,6 +23,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 use thalweg_base::random::Random;
+use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::sim::{DiskFaults, Notice, SocketId};
 use thalweg_shard::ShardConfig;
@@ -110,6 +111,8 @@ impl Simulation {
             latency_max: Span::micros(500 + seeds.below(5_000)),
             ..DiskFaults::NONE
         };
+        // A transaction's partitions lie on several shards.
+        scale_down_only([Limit::PartitionsPerShard]);
         Self {
             world: World::new(seeds.next_u64(), shards, disk),
             config,
