@@ -102,7 +102,7 @@ pub const JOURNAL_REMOVE_WAIT: Span = Span::millis(50);
 pub const CACHE_START_BYTES: ByteCount = ByteCount::mib(16);
 pub const CACHE_FLOOR_BYTES: ByteCount = ByteCount::mib(64);
 
-/// Caches and pools give up memory that has been unneeded for one to two of these periods.
+/// Caches and pools check every 15 s, and release the memory that the last 15 s have not needed.
 pub const UNUSED_MEMORY_WAIT: Span = Span::seconds(15);
 
 /// The total cache size of all shards with `serve --dev`.
@@ -463,9 +463,9 @@ pub const LISTENER_END_WAIT: Span = Span::seconds(5);
 pub const STEERING_REQUESTS: usize = 64;
 pub const STEERING_WAIT: Span = Span::seconds(10);
 
-/// A core that works for this share of its time has queues.
+/// A core counts as busy from 75 % of its time on, because requests then begin to queue.
 pub const BUSY_CORE_LOAD: f64 = 0.75;
-/// A core below this share can take over some work of a busy one.
+/// A core below 40 % can take over some work of a busy one.
 pub const SPARE_CORE_LOAD: f64 = 0.4;
 
 /// The TCP congestion control for local connections; every Linux allows reno. BBR, the default on

@@ -125,7 +125,8 @@ impl Racks {
     }
 
     fn next_round(&mut self, round: usize, factor: usize) -> Vec<Vec<NodeId>> {
-        // Insisting on ever new successors would make the loads uneven.
+        // Within four rounds, a leader gets a different first follower each time. Requiring that
+        // over all rounds would give some nodes more replicas than others.
         if round.is_multiple_of(SUCCESSORS_MIN) {
             self.successions.clear();
         }

@@ -17,7 +17,7 @@ use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_log::{Overrides, SHARD_COUNT, TopicConfig};
 
-/// By default a topic has one shard for each so many of its replicas on a node.
+/// Without `shard.count`, a topic gets one shard of a node for every 128 of its replicas there.
 const REPLICAS_PER_SHARD: u32 = 128;
 
 /// The shards that a topic may use for further replicas.
@@ -84,7 +84,8 @@ impl Width {
 }
 
 impl Metadata {
-    /// Returns how many replicas of a topic with so many `partitions` a node has on average.
+    /// Returns the average number of a topic's replicas on one node. For example, 100 `partitions`
+    /// with three replicas on five nodes give 60.
     pub(super) fn replicas_per_node(&self, partitions: u32, placement: &Placement) -> u32 {
         let Placement::Replicated { replicas, .. } = placement else {
             return partitions;

@@ -49,7 +49,8 @@ pub(super) struct Pool {
 #[derive(Default)]
 struct FreeLists {
     free: [Vec<NonNull<u8>>; SIZES.len()],
-    /// The shortest that each list has been since `released_at`. So many entries were never used.
+    /// For each free list, the number of entries that no `take` has needed since `released_at`.
+    /// That is the lowest length of the list in that time.
     unused: [usize; SIZES.len()],
     released_at: Ticks,
     /// Whether prefaulted memory has been taken since then.

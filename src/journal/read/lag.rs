@@ -26,9 +26,9 @@ pub struct ReaderLag {
     has_consumer_read: bool,
     consumed_at: Ticks,
     estimate_at: Ticks,
-    /// `Demand::lag`
+    /// The bytes that the slowest reader has yet to read, or 0 if the cache could not hold them.
     pub slowest: u64,
-    /// `Demand::unread`
+    /// The bytes after the newest position that any consumer has read.
     pub unread: u64,
 }
 

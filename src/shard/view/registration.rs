@@ -64,7 +64,8 @@ impl BrokerView<'_> {
         !is_current && cluster.local_state(image) == Some(NodeState::Live)
     }
 
-    /// An older node would drop this field from its copy of the metadata, so it waits for them.
+    /// Returns `Registration::directories`, which stays empty until all nodes are at 0.7. An older
+    /// node would drop the field from its copy of the metadata.
     fn registered_directories(&self) -> Vec<u16> {
         let image = self.metadata.image();
         match image.is_some_and(|it| it.has_node_below(MetadataVersion::Release0_7)) {
